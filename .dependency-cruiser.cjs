@@ -1,7 +1,7 @@
 /**
  * Defines which folder may import which other folders. Product code imports only from lower layers, and type imports
  * count as imports. There is one exception: every folder may import the types of a contract (`contract.ts`,
- * `*-contract.ts`). Tests and the files in `test-support` may import anything.
+ * `*-contract.ts`). Tests may import anything.
  */
 
 /**
@@ -10,37 +10,43 @@
  */
 const mayImport = {
   std: [],
-  models: [],
   connections: [],
-
   databases: ['connections'],
-  lock: ['connections'],
-  cache: ['connections', 'models'],
-  'command-log': ['connections'],
-  queue: ['connections', 'databases', 'lock', 'command-log'],
-  transaction: ['connections', 'models', 'databases'],
-  engines: ['queue', 'command-log'],
 
-  app: ['databases', 'cache', 'command-log', 'queue'],
-  orm: ['databases', 'app'],
-  home: ['connections', 'models', 'databases', 'queue', 'transaction'],
+  'components/lock': ['connections'],
+  'components/cache': ['connections'],
+  'components/log': ['connections'],
+  'components/balance': ['connections'],
+  'components/queue': ['connections', 'databases', 'components/lock', 'components/log'],
+  'components/transaction': ['connections', 'databases'],
+  'components/engines': ['components/queue', 'components/log'],
+
+  home: ['connections', 'databases', 'components/queue', 'components/transaction'],
+  app: ['databases', 'components/cache', 'components/log', 'components/queue'],
   link: ['app'],
   watch: ['app', 'link'],
-  owner: ['models', 'databases', 'cache', 'queue', 'command-log', 'app', 'home', 'link', 'watch'],
-  cluster: ['command-log', 'app', 'home', 'link', 'watch', 'owner'],
-  partitions: ['app', 'home', 'link', 'watch', 'owner', 'cluster'],
-
-  observe: ['queue', 'link'],
-  admin: [],
-  process: ['queue', 'engines', 'app', 'home', 'link', 'watch', 'owner', 'cluster', 'partitions', 'observe'],
-  edge: ['app', 'link', 'watch', 'observe', 'admin', 'process'],
+  owner: ['databases', 'components/cache', 'components/queue', 'components/log', 'app', 'home', 'link', 'watch'],
+  operate: ['connections', 'databases', 'components/queue', 'app', 'home', 'link', 'owner'],
+  cluster: ['components/log', 'app', 'home', 'link', 'watch', 'owner', 'operate'],
+  partitions: ['app', 'home', 'link', 'watch', 'owner', 'operate', 'cluster'],
+  process: ['components/queue', 'components/engines', 'app', 'home', 'link', 'watch', 'owner', 'operate', 'cluster', 'partitions'],
+  edge: ['app', 'link', 'watch', 'operate', 'process'],
 
   client: [],
-  console: ['client'],
-  balance: ['connections', 'admin'],
-  'dev-servers': ['connections', 'command-log'],
-  testing: ['connections', 'databases', 'lock', 'queue', 'transaction', 'app', 'home', 'owner', 'process', 'dev-servers'],
-  entries: ['connections', 'databases', 'orm', 'lock', 'cache', 'queue', 'command-log', 'transaction', 'observe', 'testing'],
+  'tools/console': ['client'],
+  'tools/dev-servers': ['connections', 'components/log'],
+  'tools/testing': [
+    'connections',
+    'databases',
+    'components/lock',
+    'components/queue',
+    'components/transaction',
+    'app',
+    'home',
+    'owner',
+    'process',
+    'tools/dev-servers',
+  ],
 }
 
 const folders = Object.keys(mayImport)
@@ -64,12 +70,11 @@ const clients = {
 const engines = ['memory', 'etcd', ...Object.keys(clients)].join('|')
 const contract = String.raw`^src/.*(?:^|[/-])contract\.ts$`
 const test = String.raw`\.(test|test-d)\.ts$`
-const forTests = [test, '/test-support/']
 /**
  * Returns a pattern that matches the given folders of src. `deprecated/x` contains the deprecated names of the folder
  * `x`, and counts as a part of `x`.
  */
-const inFolders = (...names) => `^src/(?:deprecated/)?(?:${names.join('|')})/`
+const inFolders = (...names) => `^src/(?:${names.flatMap((name) => [name, `deprecated/${name.split('/').at(-1)}`]).join('|')})/`
 
 /** Matches the imports of the benchmarks' competitors, which are installed only on demand. */
 const competitors = `^(?:${Object.keys(require('./bench/package.json').devDependencies).join('|')})(?:/|$)`
@@ -80,7 +85,7 @@ module.exports = {
       const rule = {
         comment: `src/${folder} may import ${['std', ...others].join(', ')}, and the types of contracts.`,
         severity: 'error',
-        from: { path: inFolders(folder), pathNot: forTests },
+        from: { path: inFolders(folder), pathNot: test },
       }
       const allowed = inFolders('std', folder, ...others)
       return [
@@ -93,32 +98,25 @@ module.exports = {
       ]
     }),
     {
-      name: 'test-support-is-for-tests',
-      comment: 'The folders named test-support are not built, so product code cannot use them.',
-      severity: 'error',
-      from: { path: '^src/', pathNot: forTests },
-      to: { path: '/test-support/' },
-    },
-    {
       name: 'policy-loads-no-engine',
       comment: 'The policy of a folder knows its contract, not the engines: an app loads only the clients that it uses.',
       severity: 'error',
-      from: { path: '^src/(?:deprecated/)?(lock|cache|queue|transaction)/', pathNot: [...forTests, `/(?:${engines}|logs)/`] },
-      to: { path: `^src/$1/(?:orchestrator/logs|${engines})/` },
+      from: { path: '^src/(?:deprecated|components)/(lock|cache|queue|transaction)/', pathNot: [test, `/(?:${engines}|logs)/`] },
+      to: { path: `^src/components/$1/(?:orchestrator/logs|${engines})/` },
     },
     {
       name: 'engines-stand-alone',
       comment:
         'An engine imports the contract that it serves, never the policy or another engine. What the SQL engines share is in databases/sql.',
       severity: 'error',
-      from: { path: `^src/(lock|cache|queue|command-log|databases)/(${engines})/`, pathNot: forTests },
+      from: { path: `^src/(components/(?:lock|cache|queue|log)|databases)/(${engines})/`, pathNot: test },
       to: {
-        path: '^src/(?:lock|cache|queue|command-log|databases)/',
+        path: '^src/(?:components/(?:lock|cache|queue|log)|databases)/',
         pathNot: [
           '^src/$1/$2/',
-          '^src/cache/l2/record.ts',
+          '^src/components/cache/l2/record.ts',
           '^src/databases/sql/',
-          '^src/queue/(?:partition|purge|ack-ranges|reused-message-ids|legacy-duplicate-ids).ts',
+          '^src/components/queue/(?:partition|purge|ack-ranges|reused-message-ids|legacy-duplicate-ids).ts',
           contract,
         ],
       },
@@ -127,7 +125,7 @@ module.exports = {
       name: `${engine}-has-its-client`,
       comment: `${client} is imported where ${engine} is in the path. (The command line may read databases with SQL of its own, and home is a SQLite file.)`,
       severity: 'error',
-      from: { path: '^src/', pathNot: [...forTests, `[/-]${engine}[/.-]`, '^src/cli/'] },
+      from: { path: '^src/', pathNot: [test, `[/-]${engine}[/.-]`, '^src/tools/cli/'] },
       to: { path: `node_modules/(?:@types/)?${client}/` },
     })),
     {
@@ -142,14 +140,14 @@ module.exports = {
       comment: 'What two tests share goes into a file that is no test.',
       severity: 'error',
       // These files only run a test file again with Drizzle 1.0. See test/support/drizzle-1.ts.
-      from: { pathNot: '^src/orm/drizzle-1(?:-tables)?\\.ci\\.test\\.ts$' },
+      from: { pathNot: '^src/app/orm/drizzle-1(?:-tables)?\\.ci\\.test\\.ts$' },
       to: { path: test },
     },
     {
       name: 'published-code-imports-published-code',
       comment: 'What is in src must run where only the package and its dependencies are installed.',
       severity: 'error',
-      from: { path: '^src/', pathNot: forTests },
+      from: { path: '^src/', pathNot: test },
       to: { path: '^(?:bench|docs|examples|scripts|test)/' },
     },
     {
@@ -157,7 +155,7 @@ module.exports = {
       comment:
         'A package that src imports is a dependency or a peer, not a tool of development. The console is built with its libraries inside.',
       severity: 'error',
-      from: { path: '^src/', pathNot: [...forTests, '^src/console/'] },
+      from: { path: '^src/', pathNot: [test, '^src/tools/console/'] },
       to: { dependencyTypes: ['npm-dev', 'npm-no-pkg', 'npm-unknown'], dependencyTypesNot: ['npm-peer', 'npm-optional', 'type-only'] },
     },
     {
@@ -168,7 +166,7 @@ module.exports = {
       from: {
         path: '^(?:src|test)/',
         pathNot:
-          '^(?:test|src/.*/test-support)/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger|watch/scores|watch/guarded)[.]ts$',
+          '^test/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger|watch/scores|watch/guarded)[.]ts$',
       },
       to: { path: '^dist/' },
     },
@@ -185,7 +183,7 @@ module.exports = {
         'Benches import headrace and its subpaths, so that figures are of what users run. The servers that they start, the streams that they draw and what fills a home may come from src.',
       severity: 'error',
       from: { path: '^bench/', pathNot: `${test}|^bench/day/fill\\.ts$` },
-      to: { path: '^src/', pathNot: '^src/(?:testing|dev-servers)/' },
+      to: { path: '^src/', pathNot: '^src/(?:tools|deprecated)/(?:testing|dev-servers)/' },
     },
     {
       name: 'imports-resolve',

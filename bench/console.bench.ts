@@ -12,7 +12,7 @@ import { type Contenders, headraceOnPostgres, headraceOnSqlite } from './distanc
 import { shop } from './distance/workloads.ts'
 import { bench, type Comparison, comparison } from './harness.ts'
 
-/** The requests that a page repeats, each with its pause in milliseconds. They follow the calls of `useResource` in src/console. */
+/** The requests that a page repeats, each with its pause in milliseconds. They follow the calls of `useResource` in src/tools/console. */
 type Polls = readonly (readonly [path: () => string, everyMs: number])[]
 
 const everyPage: Polls = [

@@ -7,7 +7,7 @@ import { accept, command, type DatabaseHandle, defineApp } from 'headrace'
 import { postgres } from 'headrace/postgres'
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
-import { startPostgres } from '../src/dev-servers/test-support/servers.ts'
+import { startPostgres } from '../test/support/dev-servers/servers.ts'
 import { bench, comparison, type ContenderFactory, shared, timedInLanes } from './harness.ts'
 
 const callers = 64

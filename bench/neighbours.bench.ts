@@ -2,7 +2,7 @@
  * Benchmarks a command and a legacy endpoint that lock the same rows in opposite order. Measures each of them alone,
  * and both running concurrently. Run with `npm run bench -- neighbours`.
  */
-import { startMariadb, startPostgres } from '../src/dev-servers/test-support/servers.ts'
+import { startMariadb, startPostgres } from '../test/support/dev-servers/servers.ts'
 import { bench, comparison, type ContenderFactory, shared } from './harness.ts'
 import { openShop, type Shape } from './neighbours/shop.ts'
 

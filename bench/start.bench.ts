@@ -12,7 +12,7 @@ import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { freePort } from '../src/dev-servers/test-support/servers.ts'
+import { freePort } from '../test/support/dev-servers/servers.ts'
 import { checkoutOf } from '../test/compatibility/releases.ts'
 import { bench, comparison, type ContenderFactory } from './harness.ts'
 

@@ -1,4 +1,4 @@
-/** Builds the console's pages from `src/console` into `dist/console/files.json`, which maps each file name to its text. */
+/** Builds the console's pages from `src/tools/console` into `dist/console/files.json`, which maps each file name to its text. */
 import fs from 'node:fs'
 import { build } from 'rolldown'
 
@@ -9,18 +9,18 @@ const styleSheets = ['theme', 'layout', 'controls', 'charts', 'pages']
 const read = (file) => fs.readFileSync(file, 'utf8')
 
 const { output } = await build({
-  input: 'src/console/main.tsx',
+  input: 'src/tools/console/main.tsx',
   platform: 'browser',
-  tsconfig: 'src/console/tsconfig.json',
+  tsconfig: 'src/tools/console/tsconfig.json',
   write: false,
   output: { format: 'es', minify: true, comments: false },
 })
 
 const files = {
-  'index.html': read('src/console/index.html'),
-  'icon.svg': read('src/console/icon.svg'),
+  'index.html': read('src/tools/console/index.html'),
+  'icon.svg': read('src/tools/console/icon.svg'),
   'console.js': `${licenses()}\n${output[0].code}`,
-  'console.css': ['node_modules/uplot/dist/uPlot.min.css', ...styleSheets.map((name) => `src/console/styles/${name}.css`)]
+  'console.css': ['node_modules/uplot/dist/uPlot.min.css', ...styleSheets.map((name) => `src/tools/console/styles/${name}.css`)]
     .map(compactStyleSheet)
     .join('\n'),
 }

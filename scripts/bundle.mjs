@@ -16,7 +16,7 @@ import { build } from 'rolldown'
 const copiedFiles = [
   'connections/sqlite/require-library.cjs',
   'home/sqlite/backup/page-check.cjs',
-  'orm/require-unbundled.cjs',
+  'app/orm/require-unbundled.cjs',
   'process/here.cjs',
 ]
 const processes = ['process/owner-main', 'process/reader-main', 'process/performer-main']
@@ -25,13 +25,18 @@ process.chdir(process.argv[2] ?? '.')
 const dist = path.resolve('dist')
 
 const compiled = (name) => path.join(dist, `${name}.js`)
-const folderOf = (id) => id.slice(dist.length + 1).split(path.sep)[0]
+const folderOf = (id) =>
+  id
+    .slice(dist.length + 1)
+    .split(path.sep)
+    .find((name) => name !== 'components' && name !== 'tools')
 const isPackage = (id) => !(id.startsWith('.') || path.isAbsolute(id))
 /** Every entry point may load these modules. */
 const isBasic = (id) => !isPackage(id) && (['std', 'connections'].includes(folderOf(id)) || id.endsWith('contract.js'))
 
 await bundlePackage()
 await bundleEdge()
+fs.cpSync('dist/tools/cli/main.js', 'dist/cli/main.js')
 for (const file of copiedFiles) fs.cpSync(`dist/${file}`, `dist/bundle/${file}`)
 
 /**
@@ -47,7 +52,7 @@ function bundlePackage() {
     chunks ??= assignChunks(entries, graph)
     return chunks.get(id)
   }
-  return bundle({ ...input, program: compiled('cli/program') }, 'dist/bundle', {
+  return bundle({ ...input, program: compiled('tools/cli/program') }, 'dist/bundle', {
     codeSplitting: { groups: [{ name, debugName: 'assignChunks', includeDependenciesRecursively: false }] },
   })
 }
@@ -71,7 +76,7 @@ function assignChunks(entries, graph) {
   }
   const modulesPerEntry = [...entries.map((name) => loadedBy(compiled(name))), loadedBy(...processes.map(compiled))]
   const inClient = loadedBy(compiled('client/index'))
-  const inNode = loadedBy(...['index', 'entries/sqlite', ...processes].map(compiled))
+  const inNode = loadedBy(...['entries/index', 'entries/sqlite', ...processes].map(compiled))
   const roots = [...entries, ...processes].map(compiled)
   const groups = new Map()
   for (const id of [...imports.keys()].filter((each) => !isPackage(each) && !roots.includes(each))) {
@@ -92,8 +97,8 @@ function assignChunks(entries, graph) {
  * calls. The only subcommand in this bundle is `start`.
  */
 function bundleEdge() {
-  const input = { 'main': './dist/cli/program.js', 'edge-main': './dist/cli/start/edge-main.js' }
-  return bundle(input, 'dist/bundle/cli', {}, (id) => /^\.\/(?!start\/)\w+\/command\.js$/.test(id))
+  const input = { 'main': './dist/tools/cli/program.js', 'edge-main': './dist/tools/cli/start/edge-main.js' }
+  return bundle(input, 'dist/bundle/tools/cli', {}, (id) => /^\.\/(?!start\/)\w+\/command\.js$/.test(id))
 }
 
 function bundle(input, dir, output, isLeftOut = (_id) => false) {

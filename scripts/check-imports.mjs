@@ -80,28 +80,27 @@ function plantsOf(pattern, plant) {
 const plants = {
   ...plantsOf(/(.+)-imports-downwards$/, ([, folder]) => [
     `src/${folder}/planted.ts`,
-    `import type { Target } from '${path.posix.relative(folder, 'cli')}/target.ts'`,
+    `import type { Target } from '${path.posix.relative(folder, 'tools/cli')}/target.ts'`,
   ]),
   ...plantsOf(/(.+)-imports-contracts-as-types$/, ([, folder]) => [
     `src/${folder}/planted-value.ts`,
-    `import { target } from '${path.posix.relative(folder, 'cli')}/contract.ts'`,
+    `import { target } from '${path.posix.relative(folder, 'tools/cli')}/contract.ts'`,
   ]),
   ...plantsOf(/(.+)-has-its-client$/, ([, engine], { to }) => [
-    `src/queue/no${engine}.ts`,
+    `src/components/queue/no${engine}.ts`,
     `import '${to.path.replace(/^.*\?|\/$/g, '')}'`,
   ]),
-  'policy-loads-no-engine': ['src/lock/policy.ts', "import { target } from './redis/target.ts'"],
-  'engines-stand-alone': ['src/queue/sqlite/planted.ts', "import { target } from '../target.ts'"],
-  'no-circles': ['src/queue/circle.ts', "import type { Other } from './circle-back.ts'\nexport type Circle = Other"],
-  'test-support-is-for-tests': ['src/queue/uses-support.ts', "import { target } from './test-support/target.ts'"],
-  'tests-are-not-imported': ['src/queue/uses-test.ts', "import { target } from './target.test.ts'"],
-  'published-code-imports-published-code': ['src/cli/uses-bench.ts', "import { target } from '../../bench/target.ts'"],
-  'published-code-has-its-packages': ['src/cli/tool.ts', "import { describe } from 'vitest'"],
+  'policy-loads-no-engine': ['src/components/lock/policy.ts', "import { target } from './redis/target.ts'"],
+  'engines-stand-alone': ['src/components/queue/sqlite/planted.ts', "import { target } from '../target.ts'"],
+  'no-circles': ['src/components/queue/circle.ts', "import type { Other } from './circle-back.ts'\nexport type Circle = Other"],
+  'tests-are-not-imported': ['src/components/queue/uses-test.ts', "import { target } from './target.test.ts'"],
+  'published-code-imports-published-code': ['src/tools/cli/uses-bench.ts', "import { target } from '../../../bench/target.ts'"],
+  'published-code-has-its-packages': ['src/tools/cli/tool.ts', "import { describe } from 'vitest'"],
   'dist-is-not-source': ['test/planted.ts', "import { target } from '../dist/target.js'"],
   'examples-import-the-package': ['examples/planted.ts', "import { target } from '../src/owner/target.ts'"],
-  'benches-measure-the-package': ['bench/planted.ts', "import { target } from '../src/queue/target.ts'"],
+  'benches-measure-the-package': ['bench/planted.ts', "import { target } from '../src/components/queue/target.ts'"],
   'competitors-are-for-benches': ['bench/uses-competitor.ts', "import { Queue } from 'bullmq'"],
-  'imports-resolve': ['src/queue/nowhere.ts', "import { target } from './nowhere-else.ts'"],
+  'imports-resolve': ['src/components/queue/nowhere.ts', "import { target } from './nowhere-else.ts'"],
 }
 
 /** Returns the names of the rules that do not report their deliberate violation, or that have no entry in `plants`. */
@@ -115,11 +114,11 @@ async function blindRules() {
       fs.mkdirSync(path.dirname(path.join(baseDir, file)), { recursive: true })
       fs.writeFileSync(path.join(baseDir, file), `${text}\n`)
     }
-    const targets = ['cli', 'queue', 'owner', 'lock/redis', 'queue/test-support']
+    const targets = ['tools/cli', 'components/queue', 'owner', 'components/lock/redis']
     for (const folder of targets) write(`src/${folder}/target.ts`, 'export const target = 1\nexport type Target = 1')
-    for (const file of ['src/cli/contract.ts', 'src/queue/target.test.ts', 'bench/target.ts', 'dist/target.js'])
+    for (const file of ['src/tools/cli/contract.ts', 'src/components/queue/target.test.ts', 'bench/target.ts', 'dist/target.js'])
       write(file, 'export const target = 1')
-    write('src/queue/circle-back.ts', "import type { Circle } from './circle.ts'\nexport type Other = Circle")
+    write('src/components/queue/circle-back.ts', "import type { Circle } from './circle.ts'\nexport type Other = Circle")
     for (const [file, text] of Object.values(plants)) write(file, text)
     const { violations } = await read(baseDir, folders)
     const concerns = (each, file) => each.from === file || (each.cycle ?? []).some((step) => step.name === file)

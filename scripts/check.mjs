@@ -17,7 +17,7 @@ const stepMsMax = 5 * 60_000
 const tool = (file, ...args) => [path.join('node_modules', file), ...args]
 
 const hasCompetitors = fs.existsSync('bench/node_modules/.package-lock.json')
-const typedFolders = ['.', 'scripts', 'src/console', ...(hasCompetitors ? ['bench'] : [])]
+const typedFolders = ['.', 'scripts', 'src/tools/console', ...(hasCompetitors ? ['bench'] : [])]
 
 /** The slow steps come first, so that the short steps can fill the remaining time. */
 const steps = {

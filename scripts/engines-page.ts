@@ -13,10 +13,10 @@ import * as rabbitmq from '../src/entries/rabbitmq.ts'
 import * as redis from '../src/entries/redis.ts'
 import * as rocketmq from '../src/entries/rocketmq.ts'
 import * as sqlite from '../src/entries/sqlite.ts'
-import type { LogCapabilities } from '../src/command-log/contract.ts'
-import type { QueueCapabilities } from '../src/queue/contract.ts'
-import { postgresQueueCapabilities } from '../src/queue/postgres/engine.ts'
-import { sqliteQueueCapabilities } from '../src/queue/sqlite/engine.ts'
+import type { LogCapabilities } from '../src/components/log/contract.ts'
+import type { QueueCapabilities } from '../src/components/queue/contract.ts'
+import { postgresQueueCapabilities } from '../src/components/queue/postgres/engine.ts'
+import { sqliteQueueCapabilities } from '../src/components/queue/sqlite/engine.ts'
 
 type Flag = Exclude<keyof QueueCapabilities, keyof OldCapabilities> | keyof LogCapabilities
 

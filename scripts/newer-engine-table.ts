@@ -3,7 +3,13 @@ import path from 'node:path'
 
 const firstOnPath = (bin: string) => ({ PATH: [bin, process.env['PATH']].join(path.delimiter) })
 
-const onRedis = ['src/connections/redis', 'src/cache/redis', 'src/cache/tiers', 'src/lock/redis', 'src/lock/differential']
+const onRedis = [
+  'src/connections/redis',
+  'src/components/cache/redis',
+  'src/components/cache/tiers',
+  'src/components/lock/redis',
+  'src/components/lock/differential',
+]
 
 /**
  * `tests` lists path filters in the form that `npm test` accepts. `environment` returns the variables that make the
@@ -16,21 +22,21 @@ export const newerEngines = {
     tests: [
       'src/connections/mysql',
       'src/databases/mysql',
-      'src/lock/mysql',
+      'src/components/lock/mysql',
       'src/owner/failures/attribution',
-      'src/queue/outbox/inbox.ci',
+      'src/components/queue/outbox/inbox.ci',
       'test/compatibility/steps/versions',
     ],
   },
   postgres: {
     spec: 'postgresql=18',
     environment: firstOnPath,
-    tests: ['src/connections/postgres', 'src/databases/postgres', 'src/queue/postgres', 'src/lock/postgres'],
+    tests: ['src/connections/postgres', 'src/databases/postgres', 'src/components/queue/postgres', 'src/components/lock/postgres'],
   },
   rabbitmq: {
     spec: 'rabbitmq-server=4',
     environment: firstOnPath,
-    tests: ['engine', 'consumers', 'interop', 'limits'].map((name) => `src/queue/rabbitmq/${name}.`),
+    tests: ['engine', 'consumers', 'interop', 'limits'].map((name) => `src/components/queue/rabbitmq/${name}.`),
   },
   redis: { spec: 'redis-server=8', environment: firstOnPath, tests: onRedis },
   valkey: { spec: 'valkey-server=9', environment: firstOnPath, tests: onRedis },

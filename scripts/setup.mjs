@@ -42,10 +42,10 @@ function build() {
   run(process.execPath, compiler, '-p', 'tsconfig.build.json')
   // The compiler does not copy JavaScript files to `dist`.
   const sources = fs.readdirSync('src', { recursive: true, encoding: 'utf8' })
-  const scripts = sources.filter((file) => file.endsWith('.cjs') && !file.includes('test-support'))
+  const scripts = sources.filter((file) => file.endsWith('.cjs'))
   for (const file of scripts) if (changedAt(`src/${file}`) > changedAt(`dist/${file}`)) fs.copyFileSync(`src/${file}`, `dist/${file}`)
   // The console also imports some files of other folders, whose changes the compiler records.
-  const consoleSources = sources.filter((file) => file.startsWith('console')).map((file) => `src/${file}`)
+  const consoleSources = sources.filter((file) => file.startsWith(path.join('tools', 'console'))).map((file) => `src/${file}`)
   if (Math.max(...[...consoleSources, 'dist/.tsbuildinfo', consoleBuilder].map(changedAt)) > changedAt(consoleFiles))
     run(process.execPath, consoleBuilder)
   const inputs = ['dist/.tsbuildinfo', 'package.json', typeCopier, bundler, consoleFiles, ...scripts.map((file) => `src/${file}`)]

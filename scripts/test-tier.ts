@@ -4,7 +4,7 @@
  *
  *   npm run test:ci               what CI runs after `npm test`
  *   npm run test:all              all files with all cases and a new seed, and the newer engines
- *   npm run test:all -- src/lock  only the files whose path contains one of the arguments
+ *   npm run test:all -- src/components/lock  only the files whose path contains one of the arguments
  */
 import { spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'

@@ -5,7 +5,7 @@
 import { postgres } from '../../src/databases/postgres/database.ts'
 import { sqlite } from '../../src/databases/sqlite/database.ts'
 import type { Home, StoredOutcome } from '../../src/home/contract.ts'
-import { commitOf, entryOf } from '../../src/home/test-support/harness.ts'
+import { commitOf, entryOf } from '../../test/support/home/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 import { outcomeOf, scopedId } from '../../src/owner/outcome.ts'
 import { digestOfJson } from '../../src/std/json/json-digest.ts'

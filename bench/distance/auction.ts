@@ -1,6 +1,6 @@
 /** The workload and the contenders for the bids of examples/auction. bench/README.md explains the method. */
 import { readFileSync } from 'node:fs'
-import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
 import { forkChild } from '../embedded/child.ts'
 import type { ContenderFactory } from '../harness.ts'
 import { contendersOf, openOnPostgres, type StartServer, startHeadrace } from './contenders.ts'

@@ -4,8 +4,8 @@ import path from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import pg from 'pg'
-import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
-import { startServer } from '../../src/dev-servers/server-process.ts'
+import { type Server, startPostgres } from '../../test/support/dev-servers/servers.ts'
+import { startServer } from '../../src/tools/dev-servers/server-process.ts'
 import { type ContenderFactory, shared, timedInLanes } from '../harness.ts'
 
 /** The time that the relay takes to wake up twice in a round trip, in microseconds. It varies between 100 and 300. */

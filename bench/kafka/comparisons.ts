@@ -7,8 +7,8 @@
  * and their producer uses no CPU during the measurement.
  */
 import { randomUUID } from 'node:crypto'
-import { kafkaArtifacts, startKafka } from '../../src/dev-servers/kafka.ts'
-import { javaMissing } from '../../src/dev-servers/maven.ts'
+import { kafkaArtifacts, startKafka } from '../../src/tools/dev-servers/kafka.ts'
+import { javaMissing } from '../../src/tools/dev-servers/maven.ts'
 import { endChild, forkChild, nextMessage, startNode } from '../embedded/child.ts'
 import { load } from '../embedded/load.ts'
 import { type Comparison, comparison, type ContenderFactory, shared } from '../harness.ts'

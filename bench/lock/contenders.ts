@@ -7,7 +7,7 @@ import { Mutex } from 'redis-semaphore'
 import { createLock, IoredisAdapter } from 'redlock-universal'
 import { redisLocks } from 'headrace/redis'
 import { createLocks } from 'headrace/lock'
-import { type Server, startRedis } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, startRedis } from '../../test/support/dev-servers/servers.ts'
 
 export interface BenchLocks {
   /** Waits until the lock on the key is acquired. Resolves with a function that releases the lock. */

@@ -5,7 +5,7 @@
 import { connect } from 'node:http2'
 import { etcdLocks } from 'headrace/etcd'
 import { createLocks } from 'headrace/lock'
-import { addEtcdUser, etcdctl, type Server, startEtcd } from '../../src/dev-servers/test-support/servers.ts'
+import { addEtcdUser, etcdctl, type Server, startEtcd } from '../../test/support/dev-servers/servers.ts'
 import { secondsPerTurn } from '../distance/settings.ts'
 import { comparison, type ContenderFactory, perSecond, recordLatencies } from '../harness.ts'
 import type { BenchLocks } from './contenders.ts'

@@ -1,7 +1,7 @@
 /** Runs three nodes and their PostgreSQL server on a simulated network, and injects faults while they are under load. */
 import { setTimeout as pause } from 'node:timers/promises'
 import pg from 'pg'
-import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, startPostgres } from '../../test/support/dev-servers/servers.ts'
 import type { Sample } from '../harness.ts'
 import { newPostgres } from '../servers/database.ts'
 import { Group, names } from './group.ts'

@@ -3,7 +3,7 @@
  * forwarding data. A route is named after its two endpoints, as in 'a>home'.
  */
 import type { ChildProcess } from 'node:child_process'
-import { freePort, type Server } from '../../src/dev-servers/test-support/servers.ts'
+import { freePort, type Server } from '../../test/support/dev-servers/servers.ts'
 import { endChild, forkChild, nextMessage } from '../embedded/child.ts'
 import { names } from './group.ts'
 import type { ProxyRequest } from './proxies.ts'

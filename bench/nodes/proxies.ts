@@ -2,7 +2,7 @@
  * The child process that runs the TCP proxies for `network.ts`. The proxies run in a separate process so that their
  * work does not delay the callers whose waits are measured.
  */
-import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
 
 export type ProxyRequest =
   | { readonly action: 'open'; readonly route: string; readonly port: number }

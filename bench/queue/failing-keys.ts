@@ -8,7 +8,7 @@
  * publishing.
  *
  * The benchmark checks that the messages of each key arrive in order, and that no message is handled twice.
- * `src/queue/consumer/failing-keys.long.test.ts` checks the other guarantees.
+ * `src/components/queue/consumer/failing-keys.long.test.ts` checks the other guarantees.
  */
 import { rm } from 'node:fs/promises'
 import path from 'node:path'

@@ -3,7 +3,7 @@
  * last contender calls `leave`.
  */
 import pg from 'pg'
-import { startPostgres, startRabbitmq, startRedis } from '../../src/dev-servers/test-support/servers.ts'
+import { startPostgres, startRabbitmq, startRedis } from '../../test/support/dev-servers/servers.ts'
 
 export interface Shared {
   /** Starts the server if it is not running yet, and returns its URL. */

@@ -1,6 +1,6 @@
 import { postgres } from 'headrace/postgres'
 import pg from 'pg'
-import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, startPostgres } from '../../test/support/dev-servers/servers.ts'
 import { accounts, buyerOf, buyers, plenty, postgresSchema } from '../embedded/shop.ts'
 
 /** Starts a private PostgreSQL server with the shop's tables, and with enough stock and money for any benchmark. */

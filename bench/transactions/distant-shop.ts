@@ -5,7 +5,7 @@
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'
 import { createConnection, type RowDataPacket } from 'mysql2/promise'
-import { startMariadb } from '../../src/dev-servers/test-support/servers.ts'
+import { startMariadb } from '../../test/support/dev-servers/servers.ts'
 import { distantPostgres, startRelay, withClient } from '../distance/postgres.ts'
 import { requirePrograms } from '../distance/settings.ts'
 import { type BenchContext, shared } from '../harness.ts'

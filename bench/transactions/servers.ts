@@ -6,7 +6,7 @@
  */
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
-import { type Server, startMariadb, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, startMariadb, startPostgres } from '../../test/support/dev-servers/servers.ts'
 
 export interface Urls {
   readonly stock: string

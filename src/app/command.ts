@@ -12,7 +12,7 @@ import { checkBoolean, checkNames, checkInteger } from '../std/options/bounds.ts
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { nearestWord } from '../std/text/nearest-word.ts'
-import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/contract.ts'
+import { type MessageHeaders, type Priority, sharedPartitions } from '../components/queue/contract.ts'
 import type { Optional } from '../std/options/optional-members-type.ts'
 import type { Received } from '../std/json/received-type.ts'
 import { checkOptions, describeType, refuseExtraArguments } from '../std/options/arguments.ts'

@@ -3,7 +3,7 @@
  * without `exactOptionalPropertyTypes` sees every optional property.
  */
 import { it } from 'vitest'
-import type { Comparison, FindOptions, Row, TableReader, TableWriter, Where } from '../index.ts'
+import type { Comparison, FindOptions, Row, TableReader, TableWriter, Where } from '../entries/index.ts'
 
 interface Bid {
   id: number

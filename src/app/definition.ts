@@ -1,9 +1,9 @@
 /** The types of the app definition that is passed to `defineApp`, and the validation of the definition as a whole. */
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { serverDatabaseOf } from '../databases/server-database.ts'
-import { isLog, type LogEngine } from '../command-log/contract.ts'
+import { isLog, type LogEngine } from '../components/log/contract.ts'
 import type { Partition } from '../home/partition-contract.ts'
-import { checkQueueName, checkTopic, type QueueEngine } from '../queue/contract.ts'
+import { checkQueueName, checkTopic, type QueueEngine } from '../components/queue/contract.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type AnyCommand, checkName } from './command.ts'

@@ -1,7 +1,7 @@
 import { expectTypeOf, test } from 'vitest'
 import { z } from 'zod'
 import type { Client } from '../client/types.ts'
-import { accept, command, defineApp, followUp, reject } from '../index.ts'
+import { accept, command, defineApp, followUp, reject } from '../entries/index.ts'
 
 const input = z.object({ seat: z.string() })
 const key = ({ seat }: { seat: string }) => seat

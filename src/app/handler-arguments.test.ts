@@ -5,8 +5,8 @@ import { z } from 'zod'
 import { errorOf, startForTest, temporaryFolder } from '../../test/support/apps.ts'
 import { type Step, startSteps } from '../../test/support/tables.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import * as headrace from '../index.ts'
-import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import * as headrace from '../entries/index.ts'
+import { sqliteQueue } from '../components/queue/sqlite/engine.ts'
 import { identifyCaller } from './identify-caller.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the calls are wrong on purpose

@@ -2,8 +2,8 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest } from '../../test/support/apps.ts'
-import { accept, command, defineApp, followUp, nextCronTime } from '../index.ts'
-import { createTestApp } from '../testing/test-app.ts'
+import { accept, command, defineApp, followUp, nextCronTime } from '../entries/index.ts'
+import { createTestApp } from '../tools/testing/test-app.ts'
 
 const day = 86_400_000
 

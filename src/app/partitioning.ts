@@ -1,5 +1,5 @@
 /** Validates the options `partitions` and `partitionBy` of an app, and the features that the app combines with them. */
-import type { LogEngine } from '../command-log/contract.ts'
+import type { LogEngine } from '../components/log/contract.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { serverDatabaseOf } from '../databases/server-database.ts'

@@ -1,7 +1,7 @@
 import { expectTypeOf, test } from 'vitest'
 import { z } from 'zod'
 import type { Client } from '../client/types.ts'
-import { defineApp, query, reject } from '../index.ts'
+import { defineApp, query, reject } from '../entries/index.ts'
 
 const input = z.string()
 

@@ -3,7 +3,7 @@ import type { Generated, Insertable, Selectable } from 'kysely'
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../entries/sqlite.ts'
-import { accept, command, query, type ReadDatabase, type TableWriter, table } from '../index.ts'
+import { accept, command, query, type ReadDatabase, type TableWriter, table } from '../entries/index.ts'
 
 interface Member {
   room: number

@@ -21,7 +21,7 @@ import {
   reject,
   type Row,
   type Submitted,
-} from '../index.ts'
+} from '../entries/index.ts'
 
 const stock = sqlite('stock')
 const orders = sqlite('orders')

@@ -7,7 +7,7 @@ import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { serveWithFastPath } from '../edge/server/serve.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { defineApp, query } from '../index.ts'
+import { defineApp, query } from '../entries/index.ts'
 import { createClient, type Fetch } from './index.ts'
 import { parametersOf } from './query-parameters.ts'
 

@@ -2,7 +2,7 @@
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
 import type { Outcome } from '../app/contract.ts'
-import { accept, command, defineApp, query, reject } from '../index.ts'
+import { accept, command, defineApp, query, reject } from '../entries/index.ts'
 import type { AnyCommand } from '../app/command.ts'
 import { type Client, createClient, type ClientError, type Fetch, watch } from './index.ts'
 

@@ -10,11 +10,11 @@ import { skipSuffix } from '../../test/crash/disk.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
-import { newFolder, rowsIn } from '../home/sqlite/test-support/homes.ts'
-import { accept, command, defineApp } from '../index.ts'
-import { programPath } from '../dev-servers/binaries.ts'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connectClient, countingApp, createDatabase, startApp } from './test-support/harness.ts'
+import { newFolder, rowsIn } from '../../test/support/home/sqlite/homes.ts'
+import { accept, command, defineApp } from '../entries/index.ts'
+import { programPath } from '../tools/dev-servers/binaries.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
+import { connectClient, countingApp, createDatabase, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')
 const run = promisify(execFile)

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { countingApp, createDatabase, startApp } from './test-support/harness.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
+import { countingApp, createDatabase, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')
 

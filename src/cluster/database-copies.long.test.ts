@@ -5,9 +5,9 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { codeOf } from '../../test/support/apps.ts'
 import { subscribed } from '../home/postgres/cluster-statements.ts'
-import { programPath } from '../dev-servers/binaries.ts'
-import { type Server, serverMissing, startPgbouncer, startPostgres } from '../dev-servers/test-support/servers.ts'
-import { connectClient, countingApp, migrateDatabase, nodes, startApp } from './test-support/harness.ts'
+import { programPath } from '../tools/dev-servers/binaries.ts'
+import { type Server, serverMissing, startPgbouncer, startPostgres } from '../../test/support/dev-servers/servers.ts'
+import { connectClient, countingApp, migrateDatabase, nodes, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('pgbouncer')
 

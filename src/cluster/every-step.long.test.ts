@@ -3,8 +3,8 @@ import { describe, expect, test } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { injectAtEveryStep, type Scenario } from '../../test/support/every-step.ts'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connectClient, countingApp, createDatabase, startApp } from './test-support/harness.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
+import { connectClient, countingApp, createDatabase, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')
 

@@ -1,10 +1,10 @@
 import os from 'node:os'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import type { App } from '../index.ts'
-import { bank, bankDatabase, start } from '../partitions/test-support/bank.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
+import type { App } from '../entries/index.ts'
+import { bank, bankDatabase, start } from '../../test/support/partitions/bank.ts'
 import { defaultLinkHost } from './link-host.ts'
-import { connectClient, countingApp, createDatabase, nodes, startApp } from './test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, nodes, startApp } from '../../test/support/cluster/harness.ts'
 
 /** Stands for the address of the machine. Linux routes all of 127.0.0.0/8 to itself, so the tests open no port to the network. */
 const machine = '127.0.0.2'

@@ -2,9 +2,9 @@
 import pg from 'pg'
 import { expect, it, onTestFinished } from 'vitest'
 import { listen } from '../std/diagnostics.ts'
-import { serverMissing, startPostgres } from '../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { countingApp, migrateDatabase, nodes, startApp } from './test-support/harness.ts'
+import { serverMissing, startPostgres } from '../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { countingApp, migrateDatabase, nodes, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')
 const longer = { timeout: 30_000 }

@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { codeOf, nextEvent, temporaryFolder } from '../../test/support/apps.ts'
-import { type App, defineApp } from '../index.ts'
-import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import { type App, defineApp } from '../entries/index.ts'
+import { sqliteQueue } from '../components/queue/sqlite/engine.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from './test-support/harness.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
+import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`nodes that share a home${skipSuffix(missing)}`, () => {

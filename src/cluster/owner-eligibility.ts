@@ -10,8 +10,8 @@
  */
 import type { Definition } from '../app/definition.ts'
 import type { SharedHome } from '../home/cluster-contract.ts'
-import { commandTopic } from '../command-log/contract.ts'
-import type { QueueEngine } from '../queue/contract.ts'
+import { commandTopic } from '../components/log/contract.ts'
+import type { QueueEngine } from '../components/queue/contract.ts'
 import { backoffMs } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'

@@ -12,13 +12,13 @@ import { codeOf, createNotesApp, temporaryFolder } from '../../test/support/apps
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
-import { type App, accept, command, defineApp } from '../index.ts'
-import { postgresQueue } from '../queue/postgres/engine.ts'
-import { urlWithServerErrors } from '../queue/test-support/protocol-proxy.ts'
+import { type App, accept, command, defineApp } from '../entries/index.ts'
+import { postgresQueue } from '../components/queue/postgres/engine.ts'
+import { urlWithServerErrors } from '../../test/support/queue/protocol-proxy.ts'
 import { pause } from '../std/async/backoff.ts'
-import { serverMissing, startPostgres } from '../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from './test-support/harness.ts'
+import { serverMissing, startPostgres } from '../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')
 const noDisk = whyNoSmallDisk() ?? missing

@@ -6,9 +6,9 @@ import { bulk } from '../../test/http/bulk-client.ts'
 import { codeOf } from '../../test/support/apps.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { serve } from '../edge/server/serve.ts'
-import { accept, type App, command, defineApp, query } from '../index.ts'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
-import { connectClient, createDatabase, nodes, startApp } from './test-support/harness.ts'
+import { accept, type App, command, defineApp, query } from '../entries/index.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
+import { connectClient, createDatabase, nodes, startApp } from '../../test/support/cluster/harness.ts'
 
 const sender = { tenant: 'default', caller: '', input: '{}' }
 

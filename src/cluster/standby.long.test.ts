@@ -4,9 +4,9 @@
  */
 import { expect, it, onTestFinished } from 'vitest'
 import { postgres } from '../databases/postgres/database.ts'
-import { serverMissing, startPostgres } from '../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../testing/tcp-proxy.ts'
-import { connectClient, countingApp, migrateDatabase, startApp } from './test-support/harness.ts'
+import { serverMissing, startPostgres } from '../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { connectClient, countingApp, migrateDatabase, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')
 

@@ -7,7 +7,7 @@
  * works. A table in another schema is written as `billing.Invoice`.
  *
  * Two values are the same key if they are equal under the column's type and collation. The result is as if the rows
- * were applied one at a time, in the given order. `test-support/key-conformance.ts` tests both rules.
+ * were applied one at a time, in the given order. `test/support/databases/key-conformance.ts` tests both rules.
  */
 export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
 

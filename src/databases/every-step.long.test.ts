@@ -11,7 +11,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { retry, isRetryable } from '../std/async/retry.ts'
 import { injectAtEveryStep, type CallResult, type Fault, type Subject } from '../../test/support/every-step.ts'
 import { everyPair } from '../../test/support/every-pair.ts'
-import { type Engine, engines, newGid, titleOf } from './test-support/engines.ts'
+import { type Engine, engines, newGid, titleOf } from '../../test/support/databases/engines.ts'
 import type { Branch, Participant } from './participant-contract.ts'
 import { sqliteTransactions } from './sqlite/transactions.ts'
 

@@ -1,5 +1,5 @@
 /**
- * Defines how the ORM clients in `src/orm` send statements to an engine. An ORM's statement is a call of `run` with an
+ * Defines how the ORM clients in `src/app/orm` send statements to an engine. An ORM's statement is a call of `run` with an
  * additional `orm` field, so it is ordered, tracked and refused like every other call. The engine passes the result to
  * `receive` in the form that its driver provides, and `run` resolves with no rows.
  */

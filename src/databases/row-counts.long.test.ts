@@ -1,9 +1,9 @@
 /** Tests on every engine that the database methods count correctly if the table reacts to each update of a row. */
 import { describe, expect, it } from 'vitest'
 import type { Engine } from '../../test/support/tables.ts'
-import { mysqld, serverMissing } from '../dev-servers/test-support/servers.ts'
+import { mysqld, serverMissing } from '../../test/support/dev-servers/servers.ts'
 import type { Database } from './contract.ts'
-import { openShop } from './test-support/value-conformance.ts'
+import { openShop } from '../../test/support/databases/value-conformance.ts'
 
 const ids = { sqlite: 'integer', postgres: 'serial', mariadb: 'integer auto_increment' }
 const likes = (engine: Engine, options = ''): string => `create table if not exists seen (fan varchar(9));

@@ -1,11 +1,11 @@
 /** Tests selections on every kind of pool, in large calls, and with the plans that the engines choose. */
 import { describe, expect, it } from 'vitest'
 import { openDatabase, startSteps } from '../../test/support/tables.ts'
-import { serverMissing } from '../dev-servers/binaries.ts'
-import { accept, table } from '../index.ts'
+import { serverMissing } from '../tools/dev-servers/binaries.ts'
+import { accept, table } from '../entries/index.ts'
 import { countEach, selectEach } from './sql/selections.ts'
-import { engines, newGid, titleOf } from './test-support/engines.ts'
-import { selectionOf, where } from './test-support/selection-conformance.ts'
+import { engines, newGid, titleOf } from '../../test/support/databases/engines.ts'
+import { selectionOf, where } from '../../test/support/databases/selection-conformance.ts'
 
 for (const engine of engines) {
   const dialect = engine.name.split(' ')[0] as 'PostgreSQL' | 'MariaDB' | 'SQLite'

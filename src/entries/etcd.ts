@@ -1,6 +1,6 @@
 /** `headrace/etcd`: stores locks, and the commit decisions of global transactions, in etcd. */
 export type { EtcdConnectionOptions } from '../connections/etcd/connection.ts'
-export { type EtcdLocksOptions, etcdLocks } from '../lock/etcd/engine.ts'
-export { type EtcdDecisions, type EtcdDecisionsOptions, etcdDecisions } from '../transaction/etcd/decisions.ts'
+export { type EtcdLocksOptions, etcdLocks } from '../components/lock/etcd/engine.ts'
+export { type EtcdDecisions, type EtcdDecisionsOptions, etcdDecisions } from '../components/transaction/etcd/decisions.ts'
 export type { Decision, DecisionLog } from '../databases/participant-contract.ts'
-export type { LockEngine } from '../lock/contract.ts'
+export type { LockEngine } from '../components/lock/contract.ts'

@@ -1,2 +1,2 @@
 /** `headrace/kysely`: Kysely inside commands and queries. Needs the package `kysely`. */
-export { type KyselyOptions, kyselyFor } from '../orm/kysely.ts'
+export { type KyselyOptions, kyselyFor } from '../app/orm/kysely.ts'

@@ -1,5 +1,5 @@
 /** `headrace/memory`: a lock engine, a database and a saga log that store their data in the memory of one process. */
-export { type MemoryLocksOptions, MemoryLockStore, type MemoryLockStoreOptions, memoryLocks } from '../lock/memory/engine.ts'
+export { type MemoryLocksOptions, MemoryLockStore, type MemoryLockStoreOptions, memoryLocks } from '../components/lock/memory/engine.ts'
 export { memory, type MemoryHandle, MemoryParticipant } from '../databases/memory/participant.ts'
 export type { MemorySql, MemoryTables } from '../databases/memory/database.ts'
 export type { MemoryCall, MemoryFault, MemoryOptions } from '../databases/memory/options.ts'
@@ -11,5 +11,5 @@ export {
   memorySagaLog,
   type SagaLogCall,
   type SagaLogFault,
-} from '../transaction/orchestrator/logs/memory.ts'
-export type { LockEngine } from '../lock/contract.ts'
+} from '../components/transaction/orchestrator/logs/memory.ts'
+export type { LockEngine } from '../components/lock/contract.ts'

@@ -1,2 +1,2 @@
 /** `headrace/opentelemetry`: creates OpenTelemetry spans for commands. */
-export { traceCommands } from '../observe/traces.ts'
+export { traceCommands } from '../operate/observe/traces.ts'

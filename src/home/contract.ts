@@ -11,7 +11,7 @@
  */
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
-import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
+import type { DeadItem, Refusal } from '../components/queue/outbox/feed-contract.ts'
 import type { HealthProbe } from '../std/async/health-probe.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { FollowUpChanges, FollowUpOrigin, FollowUpStore } from './follow-up-contract.ts'

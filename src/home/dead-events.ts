@@ -3,7 +3,7 @@
  * its JSON text starts with the `refusal` property. This needs no extra column. A release that does not support dead
  * events treats the row as a waiting event.
  */
-import type { DeadItem, Refusal } from '../queue/outbox/feed-contract.ts'
+import type { DeadItem, Refusal } from '../components/queue/outbox/feed-contract.ts'
 import type { QueuedEvent, StoredEvent } from './contract.ts'
 
 const deadPrefix = '{"refusal":'

@@ -8,11 +8,18 @@
 import { ConnectionBudget } from '../connections/connection-budget.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import type { ConnectOptions, ParticipantHandle } from '../databases/participant-contract.ts'
-import { connectionsPerNode, connectionsPerPartition } from '../models/partition-capacity.ts'
 
+/** The default connections of a partition: for its heartbeats, for its batch, and two for lookups. */
+const connectionsPerPartition = 4
+/** The connections of a node's agent in each database: for its heartbeats, and for cached queries. */
+const connectionsPerNode = 2
 const ownerDefault = 10
 /** An owner needs one connection for its batch, one for lookups, and one for heartbeats or for cancelling a statement. */
 const ownerMin = 3
+
+/** Returns the connections that one server needs for its partitions and its databases. Queries need further connections. */
+export const connectionsFor = (partitions: number, databases: number, nodes: number): number =>
+  partitions * connectionsPerPartition + databases * nodes * connectionsPerNode
 
 /** The numbers of a database with shards apply to each shard. */
 export interface ConnectionPlan {

@@ -6,7 +6,7 @@
  * the time at which its item failed, so an action never touches an item that has failed again since it was listed.
  */
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
-import type { DeadItem } from '../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../components/queue/outbox/feed-contract.ts'
 import { digestOfNames, fieldsOfRef, payloadOf, refOf, resultOf } from '../std/attention-sources.ts'
 import { errorMessage, fieldOf } from '../std/errors/thrown-values.ts'
 import { formatCount, pluralize } from '../std/text/format.ts'

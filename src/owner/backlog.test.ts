@@ -13,7 +13,7 @@ import {
   sendCommand,
   temporaryFolder,
 } from '../../test/support/apps.ts'
-import { accept, command, defineApp } from '../index.ts'
+import { accept, command, defineApp } from '../entries/index.ts'
 import { createRandom } from '../std/random.ts'
 
 const fast = { retryBaseMs: 1, retryMaxMs: 1 }

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { collectEvents, createNotesApp, rowsOf, startForTest, temporaryFolder } from '../../test/support/apps.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { accept, command, defineApp, reject } from '../index.ts'
+import { accept, command, defineApp, reject } from '../entries/index.ts'
 
 for (const form of ['batch', 'run'] as const) {
   describe(`a command in the ${form === 'batch' ? 'load / decide / save' : 'run'} form`, () => {

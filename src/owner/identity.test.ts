@@ -2,8 +2,8 @@
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { z } from 'zod'
-import { accept, type App, command, defineApp } from '../index.ts'
-import { sqliteQueue } from '../queue/sqlite/engine.ts'
+import { accept, type App, command, defineApp } from '../entries/index.ts'
+import { sqliteQueue } from '../components/queue/sqlite/engine.ts'
 import { afterTest, startForTest, temporaryFolder } from '../../test/support/apps.ts'
 
 const anyone = z.object({ name: z.string() })

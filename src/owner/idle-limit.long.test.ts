@@ -3,9 +3,9 @@ import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
-import { accept, command, defineApp } from '../index.ts'
+import { accept, command, defineApp } from '../entries/index.ts'
 import { pause } from '../std/async/backoff.ts'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 
 const missing = serverMissing('postgres')
 

@@ -13,7 +13,7 @@ import {
 } from '../../test/support/apps.ts'
 import { openDatabase } from '../connections/sqlite/file.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { accept, command, defineApp } from '../index.ts'
+import { accept, command, defineApp } from '../entries/index.ts'
 
 const fast = { retryBaseMs: 1, retryMaxMs: 1 }
 

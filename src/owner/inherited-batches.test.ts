@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../entries/sqlite.ts'
-import { defineApp, query, table } from '../index.ts'
+import { defineApp, query, table } from '../entries/index.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { withholdInherited } from './inherited-batches.ts'
 import { tableTagOf } from './live/tags.ts'

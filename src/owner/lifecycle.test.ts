@@ -15,7 +15,7 @@ import {
 } from '../../test/support/apps.ts'
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { accept, command, defineApp, HeadraceError, query } from '../index.ts'
+import { accept, command, defineApp, HeadraceError, query } from '../entries/index.ts'
 import { deferred } from '../std/async/deferred.ts'
 
 const put = command('thing.put', { input: z.object({ id: z.string() }), key: ({ id }) => id, run: () => accept() })

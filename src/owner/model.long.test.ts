@@ -12,9 +12,9 @@ import { afterTest, waitForOutcome, rowsOf, sendCommand, temporaryFolder } from 
 import { repeatCount } from '../../test/support/tiers.ts'
 import { listen } from '../std/diagnostics.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { accept, type App, command, defineApp, HeadraceError, reject } from '../index.ts'
+import { accept, type App, command, defineApp, HeadraceError, reject } from '../entries/index.ts'
 import { createRandom, type Random } from '../std/random.ts'
-import { testSeed as seed } from '../testing/random-seed.ts'
+import { testSeed as seed } from '../deprecated/testing/random-seed.ts'
 
 const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? repeatCount({ some: 8_000, all: 20_000 }))
 const inFlightAtMost = 800

@@ -8,7 +8,7 @@ import { waitForOutcome, nextEvent, startForTest, temporaryFolder } from '../../
 import { RemoteDatabase } from '../../test/support/server-homes.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { sqlite } from '../entries/sqlite.ts'
-import { type App, accept, command, defineApp } from '../index.ts'
+import { type App, accept, command, defineApp } from '../entries/index.ts'
 
 /** Resolves as soon as the dead letter of key 'a' is visible in home. Phase 2 of the commit keeps failing until the test calls `finish`. */
 async function inPhaseTwo() {

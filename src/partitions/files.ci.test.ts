@@ -8,9 +8,9 @@ import { z } from 'zod'
 import { codeOf, errorOf, rowsOf, temporaryFolder } from '../../test/support/apps.ts'
 import { partitionOfValue } from '../app/routing.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
-import { accept, command, defineApp, followUp, query } from '../index.ts'
+import { accept, command, defineApp, followUp, query } from '../entries/index.ts'
 import { forward } from '../link/forward.ts'
-import { accountIn, bank, start } from './test-support/bank.ts'
+import { accountIn, bank, start } from '../../test/support/partitions/bank.ts'
 
 const [first, second] = [accountIn(0, 2), accountIn(1, 2)]
 const twoFiles = (dataDir = temporaryFolder(), options = {}) => bank(null, { dataDir, partitions: 2, ...options })

@@ -9,10 +9,10 @@ import { newDatabase } from '../../test/support/shared-servers.ts'
 import type { DatabaseHandle } from '../databases/contract.ts'
 import { postgres } from '../entries/postgres.ts'
 import { sqlite, sqliteQueue } from '../entries/sqlite.ts'
-import { accept, command, defineApp, query } from '../index.ts'
+import { accept, command, defineApp, query } from '../entries/index.ts'
 import { injectAtEveryStep, type CallResult, withCallTimeout, type Scenario, type Fault } from '../../test/support/every-step.ts'
 import { everyPair } from '../../test/support/every-pair.ts'
-import { serverMissing } from '../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 
 const schema = 'create table if not exists tally (id text primary key not null, n integer not null)'
 

@@ -2,8 +2,8 @@
 import { resolve } from 'node:path'
 import { type Definition, commandSourceOf } from '../app/definition.ts'
 import { flagName, type Limits } from '../app/options.ts'
-import type { LogEngine } from '../command-log/contract.ts'
-import type { QueueEngine } from '../queue/contract.ts'
+import type { LogEngine } from '../components/log/contract.ts'
+import type { QueueEngine } from '../components/queue/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { makeFolder } from '../std/os/private-files.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
@@ -57,7 +57,7 @@ const partitionPrefetch = 1_000
 async function queueFrom(url: string, dataDir: string): Promise<QueueEngine | LogEngine> {
   // Create the data directory first, because the queue's file may be located in it.
   makeFolder(dataDir)
-  const { logFromUrl, queueEngineFromUrl } = await import('../engines/open-engine.ts')
+  const { logFromUrl, queueEngineFromUrl } = await import('../components/engines/open-engine.ts')
   try {
     return (await logFromUrl(url)) ?? (await queueEngineFromUrl(url, { make: true, prefetch: partitionPrefetch }))
   } catch (error) {

@@ -49,7 +49,7 @@ function codeFolder(): string {
 }
 
 function codeExtension(): string {
-  return existsSync(join(codeFolder(), 'index.js')) ? '.js' : '.ts'
+  return existsSync(join(codeFolder(), 'entries/index.js')) ? '.js' : '.ts'
 }
 
 function bundledError(): HeadraceError {

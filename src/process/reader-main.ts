@@ -3,7 +3,7 @@
  * separate processes, so that this code cannot block the owner.
  */
 import { rmSync } from 'node:fs'
-import { createMetricsCollector } from '../observe/process-metrics.ts'
+import { createMetricsCollector } from '../operate/observe/process-metrics.ts'
 import { runWarmUps } from '../std/async/warm-ups.ts'
 import { suppressPermissionWarnings } from '../std/os/permission-warnings.ts'
 import { type LaunchConfig, loadConfiguredApp } from './launch-config.ts'

@@ -1,8 +1,8 @@
 /** The shared test suite for the guarantees that both balancers, HAProxy and nginx, must provide. */
 import { describe, expect, it } from 'vitest'
 import { poll } from '../support/concurrent.ts'
-import { type RunningBalancer, type BalanceOptions, configurationOf, startBalancer } from '../../src/balance/start.ts'
-import { freePort, serverMissing, startBalancerProgram } from '../../src/dev-servers/test-support/servers.ts'
+import { type RunningBalancer, type BalanceOptions, configurationOf, startBalancer } from '../../src/components/balance/start.ts'
+import { freePort, serverMissing, startBalancerProgram } from '../support/dev-servers/servers.ts'
 import { spawnHeadrace } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { FakeCluster, countResponders } from './fake-cluster.ts'

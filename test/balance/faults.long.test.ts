@@ -1,6 +1,6 @@
 /** Tests real nodes behind real balancers under load, while nodes join, leave, crash and hang. */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { Fleet, Load, timeoutMs } from './fleet.ts'
 

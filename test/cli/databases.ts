@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { createConnection } from 'mysql2/promise'
 import { Client } from 'pg'
-import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
 import { endBranchManually } from '../support/mysql-client.ts'
 
 /** The source of an app with two server databases and one SQLite file. The server URLs come from environment variables. */
@@ -123,7 +123,7 @@ export async function runTransferKilledAt(
       { name: 'wallet', engine: 'mysql', url: urls.wallet },
     ],
   }
-  const worker = fileURLToPath(new URL('../../src/transaction/test-support/worker.mjs', import.meta.url))
+  const worker = fileURLToPath(new URL('../support/transaction/worker.mjs', import.meta.url))
   const child = spawn(process.execPath, [worker, JSON.stringify(work)], {
     env: { ...process.env, HEADRACE_CRASH_POINT: `${point}:1` },
     stdio: ['ignore', 'ignore', 'inherit'],

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
+import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 
 export const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))

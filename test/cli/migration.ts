@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Finding } from '../../src/databases/participant-contract.ts'
-import { type Server, serverMissing, startMariadb } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, serverMissing, startMariadb } from '../support/dev-servers/servers.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { appText } from './databases.ts'
 import { type CliResult, headrace, temporaryFolder } from './headrace.ts'

@@ -2,7 +2,7 @@
 import Fastify from 'fastify'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { command, defineApp, reject } from '../../src/index.ts'
+import { command, defineApp, reject } from '../../src/entries/index.ts'
 import { headrace as plugin } from '../../src/edge/plugin.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 import { afterTest, startForTest, temporaryFolder } from '../support/apps.ts'

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { createClient } from '../../src/client/client.ts'
 import { openToWrite } from '../../src/connections/sqlite/file.ts'
-import { accountIn, bank, start } from '../../src/partitions/test-support/bank.ts'
+import { accountIn, bank, start } from '../support/partitions/bank.ts'
 import { rowsOf } from '../support/apps.ts'
 import { type CliResult, get, headrace, type Node, onlyDocument, post, startNode, temporaryFolder } from './headrace.ts'
 

@@ -1,5 +1,5 @@
 /**
- * The commands of `src/partitions/test-support/bank.ts`, as an app file for the command line. BANK_URLS has one URL for
+ * The commands of `test/support/partitions/bank.ts`, as an app file for the command line. BANK_URLS has one URL for
  * shared tables, or several for shards. Without it, the partitions are SQLite files.
  */
 import { accept, command, defineApp, followUp, table } from 'headrace'

@@ -5,7 +5,7 @@ import { z } from 'zod'
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { sqliteSagaLog } from '../../src/entries/sqlite.ts'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import {
   createOrchestrator,
   defineSaga,
@@ -15,8 +15,8 @@ import {
   postgresSagaSql,
   type SagaLog,
   StepRefused,
-} from '../../src/transaction/index.ts'
-import type { RunListing, RunStory } from '../../src/transaction/orchestrator/inspect.ts'
+} from '../../src/components/transaction/index.ts'
+import type { RunListing, RunStory } from '../../src/components/transaction/orchestrator/inspect.ts'
 import { refusingAddress } from '../support/refusing-address.ts'
 import { newDatabase, roleWithPassword } from '../support/shared-servers.ts'
 import { withAccount, onPostgres } from './databases.ts'

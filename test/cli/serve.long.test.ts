@@ -76,7 +76,7 @@ describe('headrace start', () => {
   })
 
   it("resolves the app's imports of headrace to the node's own modules, wherever the app file is", async () => {
-    const own = fileURLToPath(new URL('../../dist/bundle/index.js', import.meta.url))
+    const own = fileURLToPath(new URL('../../dist/bundle/entries/index.js', import.meta.url))
     const file = app(`
       import * as imported from 'headrace'
       import { createRequire } from 'node:module'

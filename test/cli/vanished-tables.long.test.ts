@@ -1,8 +1,8 @@
 /** Tests `headrace migrate` on a PostgreSQL database from which a schema tool has dropped Headrace's tables. */
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/binaries.ts'
-import { accountIn, bank, start } from '../../src/partitions/test-support/bank.ts'
+import { serverMissing } from '../../src/tools/dev-servers/binaries.ts'
+import { accountIn, bank, start } from '../support/partitions/bank.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { onPostgres } from './databases.ts'
 import { type CliResult, headrace } from './headrace.ts'

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
-import { freePort } from '../../src/dev-servers/test-support/servers.ts'
+import { freePort } from '../support/dev-servers/servers.ts'
 import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { get, headrace, main, post, type CliProcess, spawnHeadrace } from './headrace.ts'
@@ -204,7 +204,7 @@ test.each(['@/db', 'src/db', '#db'])('an unresolved import of %s does not sugges
 test.each(['SIGINT', 'SIGTERM'])('a duplicate %s that npm forwards does not count as a second signal', async (signal) => {
   const { cwd } = project({
     'probe.ts': `
-      import { listenForShutdown } from '${join(root, 'src/cli/shell/shutdown-signals.ts')}'
+      import { listenForShutdown } from '${join(root, 'src/tools/cli/shell/shutdown-signals.ts')}'
       performance.now = () => 0
       const { graceful: first, immediate: second } = listenForShutdown()
       process.emit('${signal}')

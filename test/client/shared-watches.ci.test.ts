@@ -5,7 +5,7 @@ import { expect, test, vi } from 'vitest'
 import { z } from 'zod'
 import { createClient, watch } from '../../src/client/index.ts'
 import { headrace } from '../../src/edge/index.ts'
-import { type App, defineApp, query } from '../../src/index.ts'
+import { type App, defineApp, query } from '../../src/entries/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { afterTest, Gates, startForTest, temporaryFolder } from '../support/apps.ts'
 

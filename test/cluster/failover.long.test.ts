@@ -1,6 +1,6 @@
 /** Fails one of an app's two servers over to a real PostgreSQL standby that lacks commits, and reads the logs of three nodes. */
 import { describe, expect, it } from 'vitest'
-import { type Server, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, startPostgres } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { type Engine, preparedIn, readServer, serversMissing } from '../crash/servers.ts'
 import { onFinished, poll } from '../support/concurrent.ts'

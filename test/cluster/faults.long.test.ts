@@ -1,6 +1,6 @@
 /** Injects faults into nodes that share a home, while callers write and read through all of the nodes. */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { newVirtualHost } from '../support/shared-servers.ts'
 import { groupForTest } from './group.ts'

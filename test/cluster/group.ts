@@ -10,11 +10,11 @@
  * - No node has reported lost batches or a heuristic outcome.
  */
 import { fileURLToPath } from 'node:url'
-import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
+import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
-import { startMariadb, startPostgres, type Server } from '../../src/dev-servers/test-support/servers.ts'
-import { signalIfRunning } from '../../src/dev-servers/signals.ts'
-import { TcpProxy } from '../../src/testing/tcp-proxy.ts'
+import { startMariadb, startPostgres, type Server } from '../support/dev-servers/servers.ts'
+import { signalIfRunning } from '../../src/tools/dev-servers/signals.ts'
+import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
 import { headrace, type Node, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { type Engine, preparedIn, readServer } from '../crash/servers.ts'
 import { partsOf } from '../process/processes.ts'

@@ -4,7 +4,7 @@
  * `two-phase.long.test.ts`. The last two bugs are also planted in the simulation, whose pinned histories find them.
  */
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { type FaultName, planted } from '../crash/planted.ts'
 import { bundledMain } from '../support/planted-build.ts'

@@ -1,7 +1,7 @@
 /** Repeatedly kills the owner processes of nodes at named crash points, while the ownership of home moves from node to node. */
 import { expect, it, onTestFinished } from 'vitest'
 import { ownerCrashPointNames } from '../../src/std/crash-point.ts'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { Group } from './group.ts'
 

@@ -1,12 +1,12 @@
 /** Tests the write path when commands pass through a queue. The same suite runs on SQLite, PostgreSQL and RabbitMQ. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { QueueEngine, QueueTopic } from '../../src/queue/contract.ts'
-import { postgresQueue } from '../../src/queue/postgres/engine.ts'
+import type { QueueEngine, QueueTopic } from '../../src/components/queue/contract.ts'
+import { postgresQueue } from '../../src/components/queue/postgres/engine.ts'
 import { rabbitmqQueue } from '../../src/entries/rabbitmq.ts'
-import { sqliteQueue } from '../../src/queue/sqlite/engine.ts'
-import { partitionOf } from '../../src/queue/index.ts'
-import { type Server, serverMissing, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { sqliteQueue } from '../../src/components/queue/sqlite/engine.ts'
+import { partitionOf } from '../../src/components/queue/index.ts'
+import { type Server, serverMissing, startPostgres } from '../support/dev-servers/servers.ts'
 import {
   afterTest,
   waitForOutcome,

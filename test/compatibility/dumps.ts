@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
-import { programPath } from '../../src/dev-servers/binaries.ts'
+import { programPath } from '../../src/tools/dev-servers/binaries.ts'
 
 const isPostgres = (url: string): boolean => url.startsWith('postgres')
 

@@ -3,7 +3,7 @@
  * columns. `surface.ci.test.ts` checks the rest of the public API.
  */
 import { beforeAll, describe, expect, test } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { releases } from './releases.ts'

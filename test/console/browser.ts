@@ -1,6 +1,6 @@
 /** Starts the installed Chromium, and opens a console in it. */
 import { type Browser, type BrowserContextOptions, chromium, type LaunchOptions, type Page } from 'playwright-core'
-import { programPath } from '../../src/dev-servers/binaries.ts'
+import { programPath } from '../../src/tools/dev-servers/binaries.ts'
 
 export const screens = { wide: { width: 1_440, height: 900 }, narrow: { width: 390, height: 844 } }
 

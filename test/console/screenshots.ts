@@ -7,7 +7,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { signInLink } from '../../src/cli/console/sign-in-link.ts'
+import { signInLink } from '../../src/tools/cli/console/sign-in-link.ts'
 import { openTab, screens, startBrowser, type Tab } from './browser.ts'
 import { type Shop, skus, startShop } from './shop.ts'
 

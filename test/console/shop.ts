@@ -7,10 +7,10 @@ import Fastify from 'fastify'
 import { z } from 'zod'
 import { type HeadraceOptions, headrace } from '../../src/edge/index.ts'
 import { sqlite, sqliteQueue, sqliteSagaLog } from '../../src/entries/sqlite.ts'
-import { accept, command, defineApp, followUp, query, reject, table } from '../../src/index.ts'
-import { createQueue } from '../../src/queue/index.ts'
+import { accept, command, defineApp, followUp, query, reject, table } from '../../src/entries/index.ts'
+import { createQueue } from '../../src/components/queue/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
-import { createOrchestrator, defineSaga } from '../../src/transaction/index.ts'
+import { createOrchestrator, defineSaga } from '../../src/components/transaction/index.ts'
 
 export const skus = ['sneaker-red-42', 'sneaker-red-43', 'hoodie-black-m', 'cap-navy', 'socks-3-pack', 'tote-bag']
 

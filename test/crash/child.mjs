@@ -26,7 +26,7 @@ const { dist, dataDir, skus, unitsPerSku, buyers, balancePerBuyer, price, credit
 // The bundle, which `headrace start` runs, loads in half the time. A build with a planted bug has no bundle.
 const entryFolder = existsSync(join(dist, 'bundle')) ? join(dist, 'bundle') : dist
 const load = (file, folder = entryFolder) => import(pathToFileURL(join(folder, file)).href)
-const { accept, command, defineApp, reject, table } = await load('index.js')
+const { accept, command, defineApp, reject, table } = await load('entries/index.js')
 const { sqlite } = await load('entries/sqlite.js')
 const { listen } = await load('std/diagnostics.js', dist)
 

@@ -22,7 +22,7 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { skipped } from '../../src/dev-servers/test-support/servers.ts'
+import { skipped } from '../support/dev-servers/servers.ts'
 
 type AtEnd = (clean: () => void) => void
 

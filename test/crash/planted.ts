@@ -69,21 +69,21 @@ export const crashFaults = {
   'home commits without the decision': [['home/servers/two-phase-batch.js', '[decision, ...this.#hooks', '[...this.#hooks']],
   'branches are committed before the decision': [
     [
-      'transaction/coordinator/global-transaction.js',
+      'components/transaction/coordinator/global-transaction.js',
       'const decided = await this.#decide(plan, deciding);',
       'const early = await this.#finish(plan); const decided = await this.#decide(plan, deciding);',
     ],
   ],
   'recovery treats undecided transactions as committed': [
     [
-      'transaction/coordinator/recovery.js',
+      'components/transaction/coordinator/recovery.js',
       'return this.#tryCall(log.name, pass, () => decideAbort(log, gid, names));',
       "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
     ],
   ],
   'commit markers are never deleted': [
     [
-      'transaction/coordinator/decision-cleaner.js',
+      'components/transaction/coordinator/decision-cleaner.js',
       'this.#deleteFrom(decisionDeleted, othersOf, unavailable)',
       'this.#deleteFrom(decisionDeleted, () => [], unavailable)',
     ],

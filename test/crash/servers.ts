@@ -9,8 +9,8 @@ import type { ParticipantHandle } from '../../src/databases/participant-contract
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { deploymentOf } from '../../src/home/servers/recovery.ts'
-import { type Server, serverMissing, startMariadb, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
-import { parseGid } from '../../src/transaction/coordinator/global-transaction-id.ts'
+import { type Server, serverMissing, startMariadb, startPostgres } from '../support/dev-servers/servers.ts'
+import { parseGid } from '../../src/components/transaction/coordinator/global-transaction-id.ts'
 import { type DatabaseName, databaseNames, type Places, world } from './world.ts'
 
 export interface Mark {

@@ -1,8 +1,8 @@
 /** Starts the auction example as a test app, on the shared PostgreSQL server. */
 import { readFileSync } from 'node:fs'
 import pg from 'pg'
-import type { App } from '../../src/index.ts'
-import { createTestApp, type TestApp, type TestAppOptions } from '../../src/testing/test-app.ts'
+import type { App } from '../../src/entries/index.ts'
+import { createTestApp, type TestApp, type TestAppOptions } from '../../src/tools/testing/test-app.ts'
 import { afterTest } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 

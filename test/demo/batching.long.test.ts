@@ -3,10 +3,10 @@
  * separate database round trips.
  */
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { App } from '../../src/index.ts'
+import type { App } from '../../src/entries/index.ts'
 import { CostAccounting } from '../../src/owner/costs/handler-time-accounting.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
-import { createTestApp } from '../../src/testing/test-app.ts'
+import { createTestApp } from '../../src/tools/testing/test-app.ts'
 import { temporaryFolder } from '../support/apps.ts'
 import { startAuction, uuidOf } from './auction.ts'
 

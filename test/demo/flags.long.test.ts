@@ -1,6 +1,6 @@
 /** Tests the flash sale demo with invalid flags, and with a database that the user provides. */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { refusingAddress } from '../support/refusing-address.ts'

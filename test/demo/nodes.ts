@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { expect, onTestFinished } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { onPostgres } from '../cli/databases.ts'
 import { headrace, post, startNode } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'

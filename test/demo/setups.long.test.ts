@@ -3,7 +3,7 @@
  * the same consistency checks, whichever process is killed.
  */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { onlyDocument } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { type Sale, sell } from './sale.ts'

@@ -5,11 +5,11 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { type App, defineApp, query } from '../../src/index.ts'
+import { type App, defineApp, query } from '../../src/entries/index.ts'
 import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
-import { testSeed as seed } from '../../src/testing/random-seed.ts'
+import { testSeed as seed } from '../../src/deprecated/testing/random-seed.ts'
 import { repeatCount } from '../support/tiers.ts'
 
 const skus = ['hot', 'warm', 'cold']

@@ -1,7 +1,7 @@
 /** Tests the ticket shop example with a test app, whose clock and services the test controls. */
 import { expect, it, onTestFinished } from 'vitest'
 import tickets, { cancel, charge, create, hold, mail, pay, refund, sales, seatMap, ticketState } from '../../examples/tickets/app.ts'
-import { createTestApp } from '../../src/testing/test-app.ts'
+import { createTestApp } from '../../src/tools/testing/test-app.ts'
 
 const event = 'jazz'
 const holdMs = 600_000

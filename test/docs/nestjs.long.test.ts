@@ -4,7 +4,7 @@ import { copyFileSync, mkdirSync, readFileSync, renameSync, rmSync, symlinkSync,
 import path from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import { freePort } from '../../src/dev-servers/test-support/servers.ts'
+import { freePort } from '../support/dev-servers/servers.ts'
 import { post, spawnHeadrace, temporaryFolder } from '../cli/headrace.ts'
 import { installingEnvironment } from '../support/certificate-authorities.ts'
 import { root } from '../structure/tree.ts'

@@ -2,7 +2,7 @@
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import path from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { freePort, serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { freePort, serverMissing } from '../support/dev-servers/servers.ts'
 import { get, headrace, onlyDocument, post, spawnHeadrace } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { packageJson, root } from '../structure/tree.ts'

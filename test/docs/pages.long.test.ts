@@ -1,14 +1,7 @@
 /** Checks that the code on each documentation page compiles in a new project, runs, and prints the output that the page shows. */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import path from 'node:path'
-import {
-  type Server,
-  type ServerKind,
-  serverMissing,
-  startEtcd,
-  startMemcached,
-  startRedis,
-} from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, type ServerKind, serverMissing, startEtcd, startMemcached, startRedis } from '../support/dev-servers/servers.ts'
 import { type Node, startNode } from '../cli/headrace.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
 import { type CompiledPage, compile, run } from './run.ts'

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import path from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { freePort, serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { freePort, serverMissing } from '../support/dev-servers/servers.ts'
 import { openTab, startBrowser, type Tab } from '../console/browser.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'

@@ -3,8 +3,8 @@ import { chmodSync, existsSync, mkdirSync, readdirSync, readlinkSync, writeFileS
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { sqlite, sqliteLocks, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
-import { createLocks } from '../../src/lock/index.ts'
-import { freePort, serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { createLocks } from '../../src/components/lock/index.ts'
+import { freePort, serverMissing } from '../support/dev-servers/servers.ts'
 import { FakeCluster } from '../balance/fake-cluster.ts'
 import { headrace, onlyDocument, post, spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -134,7 +134,7 @@ describe('the operator', () => {
   it.runIf(isRoot)(asRoot('is advised to run a command as the user who owns the files'), () => {
     const data = temporaryFolder()
     // The program switches to the other user only after its import, because that user may be unable to read the package's folder.
-    const program = `const { requireReadableData } = await import(${JSON.stringify(new URL('../../dist/cli/shell/file-permissions.js', import.meta.url).href)})
+    const program = `const { requireReadableData } = await import(${JSON.stringify(new URL('../../dist/tools/cli/shell/file-permissions.js', import.meta.url).href)})
       process.setuid(${nobody})
       try { requireReadableData(process.argv[1]) } catch ({ code, message }) { console.log(code, message) }`
     const runProgram = (): string => execFileSync(process.execPath, ['--input-type=module', '--eval', program, data], { encoding: 'utf8' })

@@ -1,7 +1,7 @@
 /** Observes and operates running nodes. */
 import { readFileSync } from 'node:fs'
 import { expect } from 'vitest'
-import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
+import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import type { DeadLetter } from '../../src/home/contract.ts'
 import type { NodeStatus } from '../../src/link/contract.ts'
 import { get, type Node, post } from '../cli/headrace.ts'

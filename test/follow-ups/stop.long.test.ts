@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
-import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
+import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import type { Node } from '../cli/headrace.ts'

@@ -263,7 +263,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
       name: 'a node that uses Kafka > applies and publishes each command of a large backlog exactly once, while the broker and the node are killed',
     },
     {
-      file: 'src/command-log/rocketmq/faults.long.test.ts',
+      file: 'src/components/log/rocketmq/faults.long.test.ts',
       name: 'an app on RocketMQ > applies thousands of commands once and in order on two nodes, despite owner and broker faults',
     },
   ],

@@ -3,7 +3,7 @@ import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { copyApp } from '../../src/home/sqlite/backup/backup.ts'
-import { newFolder, openOn, put, rowsIn } from '../../src/home/sqlite/test-support/homes.ts'
+import { newFolder, openOn, put, rowsIn } from '../support/home/sqlite/homes.ts'
 import type { CopyCrashPointName } from '../../src/std/crash-point.ts'
 import { headrace } from '../cli/headrace.ts'
 

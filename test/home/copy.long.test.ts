@@ -7,7 +7,7 @@ import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { describe, expect, test } from 'vitest'
-import { newFolder, openOn, put, rowsIn, tamper } from '../../src/home/sqlite/test-support/homes.ts'
+import { newFolder, openOn, put, rowsIn, tamper } from '../support/home/sqlite/homes.ts'
 import { headrace, main } from '../cli/headrace.ts'
 import { skipSuffix, Disk, whyNoPowerCut, whyNoStrace } from '../crash/disk.ts'
 

@@ -4,10 +4,10 @@
  */
 import { tmpdir } from 'node:os'
 import { describe, expect, test, vi } from 'vitest'
-import { entryOf, outcomeOf, recordOf } from '../../src/home/test-support/harness.ts'
-import { newStore } from '../../src/home/postgres/test-support/homes.ts'
+import { entryOf, outcomeOf, recordOf } from '../support/home/harness.ts'
+import { newStore } from '../support/home/postgres/homes.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
-import { serverMissing, startPostgres } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing, startPostgres } from '../support/dev-servers/servers.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../crash/disk.ts'
 
 const diskBytes = 400 * 1024 ** 2

@@ -1,5 +1,5 @@
 /** Test helpers that send bulk requests, and that serve a shop app which records the commands submitted to it. */
-import type { App } from '../../src/index.ts'
+import type { App } from '../../src/entries/index.ts'
 import type { Link } from '../../src/link/contract.ts'
 import type { CreateServerOptions } from '../../src/edge/index.ts'
 import { type TestResponse, call, shop } from './fixture.ts'

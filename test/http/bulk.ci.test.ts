@@ -1,6 +1,6 @@
 /** Tests the responses to bulk requests (POST /commands/:name with application/x-ndjson). */
 import { describe, expect, test } from 'vitest'
-import { HeadraceError } from '../../src/index.ts'
+import { HeadraceError } from '../../src/entries/index.ts'
 import { bulk, countingShop, ndjson } from './bulk-client.ts'
 import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'

@@ -1,8 +1,8 @@
 /** Tests that the server logs one line for each command when the log level is 'debug'. */
 import { fastify as createFastify } from 'fastify'
 import { expect, test } from 'vitest'
-import { createConsoleLog } from '../../src/cli/start/console-log.ts'
-import { createTerminal } from '../../src/cli/shell/terminal.ts'
+import { createConsoleLog } from '../../src/tools/cli/start/console-log.ts'
+import { createTerminal } from '../../src/tools/cli/shell/terminal.ts'
 import { headrace } from '../../src/edge/index.ts'
 import { afterTest, type Notes, createNotesApp, startForTest } from '../support/apps.ts'
 

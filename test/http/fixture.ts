@@ -4,7 +4,17 @@
  */
 import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
-import { type App, type AppOptions, accept, command, defineApp, type IdentifyOptions, query, type Rates, reject } from '../../src/index.ts'
+import {
+  type App,
+  type AppOptions,
+  accept,
+  command,
+  defineApp,
+  type IdentifyOptions,
+  query,
+  type Rates,
+  reject,
+} from '../../src/entries/index.ts'
 import type { CreateServerOptions, RunningServer } from '../../src/edge/index.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'

@@ -2,7 +2,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { serve, serveWithFastPath } from '../../src/edge/server/serve.ts'
-import { type App, defineApp, type HeadraceError, query, reject } from '../../src/index.ts'
+import { type App, defineApp, type HeadraceError, query, reject } from '../../src/entries/index.ts'
 import { afterTest, codeOf, collectEvents, errorOf, Gates, startForTest, temporaryFolder } from '../support/apps.ts'
 import { guardedApp } from '../watch/guarded.ts'
 import { expectGuarded, expectHidden } from '../watch/guarded-checks.ts'

@@ -2,7 +2,7 @@
 import { Validator } from '@seriousme/openapi-schema-validator'
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
-import { accept, command, defineApp, query } from '../../src/index.ts'
+import { accept, command, defineApp, query } from '../../src/entries/index.ts'
 import { describeApp, inputSchema } from '../../src/app/openapi/document.ts'
 import { call, post, startShop } from './fixture.ts'
 

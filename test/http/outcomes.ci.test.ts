@@ -2,7 +2,7 @@
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
-import type { App } from '../../src/index.ts'
+import type { App } from '../../src/entries/index.ts'
 import { RefusalPacer } from '../../src/edge/admission/refusal-pacer.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'

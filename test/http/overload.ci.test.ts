@@ -2,7 +2,7 @@
 import { fastify as createFastify } from 'fastify'
 import { describe, expect, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
-import { HeadraceError } from '../../src/index.ts'
+import { HeadraceError } from '../../src/entries/index.ts'
 import { afterTest, collectEvents } from '../support/apps.ts'
 import { call, post, startShop } from './fixture.ts'
 

@@ -1,5 +1,5 @@
 /** Wraps a real app so that a test can inject a fault or a delay into one method of its link. */
-import type { App } from '../../src/index.ts'
+import type { App } from '../../src/entries/index.ts'
 import type { Link } from '../../src/link/contract.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { inspect } from 'node:util'
 import { afterAll, describe, expect, it, vi } from 'vitest'
 import { pause } from '../../src/std/async/backoff.ts'
-import { freePort } from '../../src/dev-servers/test-support/servers.ts'
+import { freePort } from '../support/dev-servers/servers.ts'
 import { errorOf, collectEvents } from '../support/apps.ts'
 import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, steps, useOwnKafka } from './harness.ts'
 

@@ -1,7 +1,7 @@
 /** Tests follow-ups and internal commands in an app that reads its commands from Kafka. */
 import { describe, expect, it } from 'vitest'
 import { kafkaLog } from '../../src/entries/kafka.ts'
-import { minute, ScriptApp, type Step } from '../../src/owner/follow-ups/test-support/script-app.ts'
+import { minute, ScriptApp, type Step } from '../support/owner/follow-ups/script-app.ts'
 import { skipped, useKafka } from './harness.ts'
 
 describe.skipIf(skipped)(`an app with Kafka in front${skipped}`, () => {

@@ -1,11 +1,11 @@
 /** Tests the start position, the consumer group, the hooks and compression. */
 import { describe, expect, it, vi } from 'vitest'
-import { fetchFrom } from '../../src/command-log/kafka/fetch.ts'
-import { groupOffsets } from '../../src/command-log/kafka/group-offsets.ts'
-import type { Decode, Encode } from '../../src/command-log/kafka/hooks.ts'
-import { startOffsets } from '../../src/command-log/kafka/start.ts'
-import { describeTopics, offsetsOf, type Partition, partitionsIn } from '../../src/command-log/kafka/topics.ts'
-import type { App } from '../../src/index.ts'
+import { fetchFrom } from '../../src/components/log/kafka/fetch.ts'
+import { groupOffsets } from '../../src/components/log/kafka/group-offsets.ts'
+import type { Decode, Encode } from '../../src/components/log/kafka/hooks.ts'
+import { startOffsets } from '../../src/components/log/kafka/start.ts'
+import { describeTopics, offsetsOf, type Partition, partitionsIn } from '../../src/components/log/kafka/topics.ts'
+import type { App } from '../../src/entries/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { collectEvents, errorOf } from '../support/apps.ts'
 import {

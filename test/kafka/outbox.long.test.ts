@@ -3,16 +3,23 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import type { LogEngine } from '../../src/command-log/contract.ts'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import type { LogEngine } from '../../src/components/log/contract.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { kafkaLog } from '../../src/entries/kafka.ts'
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { sqliteTransactions } from '../../src/entries/sqlite.ts'
-import { addToOutbox, type OutboxMessage, outboxSchema, type RelayOptions, startOutboxRelay, type Transact } from '../../src/queue/index.ts'
+import {
+  addToOutbox,
+  type OutboxMessage,
+  outboxSchema,
+  type RelayOptions,
+  startOutboxRelay,
+  type Transact,
+} from '../../src/components/queue/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
-import { createCoordinator } from '../../src/transaction/index.ts'
+import { createCoordinator } from '../../src/components/transaction/index.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'

@@ -1,8 +1,8 @@
 /** Tests apps with partitions that read their commands from Kafka, and publish their events to Kafka. */
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
-import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { timedOut, withTimeout } from '../../src/std/async/timeout.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 import { headrace } from '../cli/headrace.ts'

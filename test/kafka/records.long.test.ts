@@ -1,8 +1,8 @@
 /** Tests the decoding of record batches. It needs no broker. */
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import type { FetchResult } from '../../src/command-log/kafka/fetch.ts'
-import { spansOf } from '../../src/command-log/kafka/records.ts'
+import type { FetchResult } from '../../src/components/log/kafka/fetch.ts'
+import { spansOf } from '../../src/components/log/kafka/records.ts'
 import { loadClient } from '../../src/connections/kafka/client.ts'
 
 const client = await loadClient()

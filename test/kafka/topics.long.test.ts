@@ -2,7 +2,7 @@
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { leaderOf, describeTopics as partitionsOf, partitionsIn, refuseCompacted } from '../../src/command-log/kafka/topics.ts'
+import { leaderOf, describeTopics as partitionsOf, partitionsIn, refuseCompacted } from '../../src/components/log/kafka/topics.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { collectEvents, nextEvent, sendCommand } from '../support/apps.ts'
 import { expectOnceInOrder, kcat, logHealthMetrics, KafkaFixture, type Settings, skipped, steps, useOwnKafka } from './harness.ts'

@@ -44,7 +44,7 @@ test.each([
   const node = await startNode(app, temporaryFolder(), [], { environment: listingIn(lists) })
   expect((await node.stop()).code).toBe(0)
 
-  const edge = loadedWith('bundle/cli/main.js', lists)
+  const edge = loadedWith('bundle/tools/cli/main.js', lists)
   expect(edge.files.filter((file) => !file.startsWith('bundle/'))).toEqual(['cli/main.js'])
   expect(edge.files.length).toBeLessThan(30)
   expect(edge.packages).toContain('fastify')
@@ -69,6 +69,6 @@ test('--help loads no package except the command-line parser', async () => {
 // against the timeout of a user's test.
 test('importing the package loads the owner', () => {
   const lists = temporaryFolder()
-  execFileSync(process.execPath, [join(root, 'dist/bundle/index.js')], { env: { ...process.env, ...listingIn(lists) } })
-  expect(loadedWith('bundle/index.js', lists).files.flatMap((file) => modulesIn(new URL(file, dist)))).toContain('owner/owner.js')
+  execFileSync(process.execPath, [join(root, 'dist/bundle/entries/index.js')], { env: { ...process.env, ...listingIn(lists) } })
+  expect(loadedWith('bundle/entries/index.js', lists).files.flatMap((file) => modulesIn(new URL(file, dist)))).toContain('owner/owner.js')
 })

@@ -3,8 +3,8 @@
  * option names are present.
  */
 import { expect, test } from 'vitest'
-import { defineApp } from '../../src/index.ts'
-import { createHttpClient, httpStep } from '../../src/transaction/index.ts'
+import { defineApp } from '../../src/entries/index.ts'
+import { createHttpClient, httpStep } from '../../src/components/transaction/index.ts'
 import { afterTest } from '../support/apps.ts'
 
 test('an event topic uses the defaults for options that are undefined', () => {

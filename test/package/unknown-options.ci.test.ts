@@ -6,15 +6,15 @@ import { join } from 'node:path'
 import Fastify from 'fastify'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { cached, createCache } from '../../src/cache/index.ts'
+import { cached, createCache } from '../../src/components/cache/index.ts'
 import { createClient } from '../../src/client/index.ts'
 import { createServer, headrace, serve } from '../../src/edge/index.ts'
 import { MemoryLockStore, MemoryParticipant, memory, memoryLocks, memorySagaLog } from '../../src/entries/memory.ts'
 import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
 import { createTestApp } from '../../src/entries/testing.ts'
-import { accept, command, type Database, defineApp, query, table } from '../../src/index.ts'
-import { createLocks } from '../../src/lock/index.ts'
-import { addToOutbox, createInbox, createQueue, startOutboxRelay } from '../../src/queue/index.ts'
+import { accept, command, type Database, defineApp, query, table } from '../../src/entries/index.ts'
+import { createLocks } from '../../src/components/lock/index.ts'
+import { addToOutbox, createInbox, createQueue, startOutboxRelay } from '../../src/components/queue/index.ts'
 import {
   createCoordinator,
   createHttpClient,
@@ -23,7 +23,7 @@ import {
   defineTcc,
   enqueueSaga,
   receiveCall,
-} from '../../src/transaction/index.ts'
+} from '../../src/components/transaction/index.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 
 /** A test case: a description, the function to call, a misspelled option, and the option name that the error must suggest. */

@@ -1,8 +1,8 @@
 /** Sends commands of each kind to one node that runs its partitions in separate processes, behind two edges. */
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { createQueue } from '../../src/queue/index.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
+import { createQueue } from '../../src/components/queue/index.ts'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { get, type Node, post, temporaryFolder } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'

@@ -1,7 +1,7 @@
 /** Counts the sessions that the processes of a busy node have on their server. */
 import { expect, it, onTestFinished } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
-import { fetchAdmin } from '../../src/admin/fetch-admin.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
+import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { type Member, PartitionedGroup } from './group.ts'
 

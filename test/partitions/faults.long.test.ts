@@ -1,9 +1,9 @@
 /** Kills and freezes the processes of an app with partitions, while callers write and read through all nodes. */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { partitionCrashPointNames } from '../../src/std/crash-point.ts'
 import { pause } from '../cluster/callers.ts'
-import { signalIfRunning } from '../../src/dev-servers/signals.ts'
+import { signalIfRunning } from '../../src/tools/dev-servers/signals.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { poll } from '../support/concurrent.ts'
 import { groupForTest, type Layout, type Member, type PartitionedGroup } from './group.ts'

@@ -1,7 +1,7 @@
 /** Moves partitions between healthy nodes, while callers write and read through those nodes. */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { post } from '../cli/headrace.ts'
 import { pause } from '../cluster/callers.ts'
 import { skipSuffix } from '../crash/disk.ts'

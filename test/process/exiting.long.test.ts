@@ -5,8 +5,8 @@
 import { execFile } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { createDatabase } from '../../src/cluster/test-support/harness.ts'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { createDatabase } from '../support/cluster/harness.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { temporaryFolder } from '../support/apps.ts'
 

@@ -1,7 +1,7 @@
 /** Reads the log of nodes with partitions as an operator would. No line may ask for an action that is not needed. */
 import { rmSync, writeFileSync } from 'node:fs'
 import { describe, expect, test } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { get, type Node } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'

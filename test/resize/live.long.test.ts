@@ -1,7 +1,7 @@
 /** Changes the number of partitions with the real command line, while real nodes serve callers. */
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { resizeCrashPointNames } from '../../src/std/crash-point.ts'
 import { type CliResult, headrace, type Node, onlyDocument, post, startNode } from '../cli/headrace.ts'

@@ -13,7 +13,7 @@ import {
   type ReadDatabase,
   type Schedule,
   table,
-} from '../../dist/index.js'
+} from '../../dist/entries/index.js'
 import { z } from 'zod'
 import { partitionOfValue } from '../../dist/app/routing.js'
 import { databasesOf, type Layout, shardServersOf } from './databases.ts'

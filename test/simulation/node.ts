@@ -7,7 +7,7 @@
  */
 import { connect } from 'node:net'
 import Fastify, { type FastifyInstance } from 'fastify'
-import type { App } from '../../dist/index.js'
+import type { App } from '../../dist/entries/index.js'
 import type { Definition } from '../../dist/app/definition.js'
 import { identifyCaller } from '../../dist/app/identify-caller.js'
 import { headrace } from '../../dist/edge/index.js'

@@ -46,7 +46,9 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a node assumes for a whole minute that its cached query results are up to date with home.
   'fresh': [['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 60_000;']],
   // Bug: a cache load that started before a write stores its stale value in the cache.
-  'fresh/late-load': [['cache/local-namespace-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
+  'fresh/late-load': [
+    ['components/cache/local-namespace-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||'],
+  ],
   // Bug: only the cache keys derived from a command's input are invalidated. The keys returned with the command's decision are ignored.
   'fresh/decision': [
     [
@@ -99,19 +101,23 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: an event is deleted from home before it has been sent to the queue.
   'told+events': [
     [
-      'queue/outbox/relay.js',
+      'components/queue/outbox/relay.js',
       'this.#sender.send(topic, items, validUntil)',
       '(setTimeout(() => void this.#sender.send(topic, items), 500), Promise.resolve({ published: items, refused: [], blockedBy: null }))',
     ],
   ],
   // Bug: a saga does not undo a step whose response was lost.
   'undo+sagas': [
-    ['transaction/saga/saga.js', ".filter(({ name }) => state.maybe(name, 'do'))", ".filter(({ name }) => state.call(name, 'do').done)"],
+    [
+      'components/transaction/saga/saga.js',
+      ".filter(({ name }) => state.maybe(name, 'do'))",
+      ".filter(({ name }) => state.call(name, 'do').done)",
+    ],
   ],
   // Bug: a service executes a retried call again instead of detecting the duplicate.
   'barrier+sagas': [
     [
-      'transaction/http/idempotency-barrier.js',
+      'components/transaction/http/idempotency-barrier.js',
       'if (!(await insertRow(database, call, operation))) {',
       'if (!(await insertRow(database, call, operation)) && call.attempt < 2) {',
     ],
@@ -138,13 +144,15 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: the owner does not check for duplicate command ids before it applies a batch.
   'ids@two-files': [['home/sqlite/commit-runner.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
   // Bug: after a crash, recovery rolls back every prepared transaction, even if home has recorded the decision to commit.
-  'decision@two-servers': [['transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
+  'decision@two-servers': [
+    ['components/transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"],
+  ],
   // Bug: when one database fails to prepare, the other databases are not rolled back.
-  'vote@two-servers': [['transaction/coordinator/global-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
+  'vote@two-servers': [['components/transaction/coordinator/global-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
   // Bug: an outcome is returned before the changes are visible in every database.
   'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (visible === null)', 'if (true)']],
   // Bug: recovery does not search for the prepared transactions that a crash left behind.
-  'prepared@two-servers': [['transaction/coordinator/recovery.js', 'parts === null || live.has(gid)', 'true']],
+  'prepared@two-servers': [['components/transaction/coordinator/recovery.js', 'parts === null || live.has(gid)', 'true']],
   // Bug: an owner rolls back its prepared branches after a commit that ended as 'fenced', although home may have committed.
   'fenced@home-and-server': [['home/servers/two-phase-batch.js', "new Set(['storage-failed', 'fenced'])", "new Set(['storage-failed'])"]],
   // Bug: home commits a batch without its decision.

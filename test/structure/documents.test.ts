@@ -82,7 +82,7 @@ test('CHANGELOG.md begins with the version in package.json, and has a heading fo
 })
 
 test('all metrics mentioned in the pages on capacity, monitoring and troubleshooting exist', () => {
-  const code = sources().flatMap(({ name, text }) => (/^src\/(observe|edge)\//.test(name) ? [text] : []))
+  const code = sources().flatMap(({ name, text }) => (/^src\/(operate\/observe|edge)\//.test(name) ? [text] : []))
   const text = ['capacity', 'monitoring', 'troubleshooting'].map((page) => read(`docs/operate/${page}.md`)).join('\n')
   const named = [...text.matchAll(/\bheadrace_[a-z_]+/g)].map(([name]) => name.replace(/_(?:bucket|sum|count)$/, ''))
   expect(named.length).toBeGreaterThan(9)

@@ -9,11 +9,11 @@ const filesWith = (pattern: RegExp): string[] =>
 describe('untrusted text', () => {
   test('reaches the terminal only through files that escape it', () => {
     expect(filesWith(/\b(?:stdout|stderr)\.write\(|^\s*console\.\w+\(/m)).toEqual([
-      // This file writes to the terminal only to clear the screen.
-      'src/cli/queue/list.ts',
-      'src/cli/shell/progress.ts',
-      'src/cli/shell/terminal.ts',
       'src/process/uncaught-errors.ts',
+      // This file writes to the terminal only to clear the screen.
+      'src/tools/cli/queue/list.ts',
+      'src/tools/cli/shell/progress.ts',
+      'src/tools/cli/shell/terminal.ts',
     ])
   })
 

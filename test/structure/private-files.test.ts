@@ -5,10 +5,10 @@ import { sources } from './tree.ts'
 const exempt = [
   /^src\/std\/os\/private-files\.ts$/,
   // This file creates the source code of a user's project.
-  /^src\/cli\/new\/project\.ts$/,
+  /^src\/tools\/cli\/new\/project\.ts$/,
   // The servers for tests and for the demo run as other users, in a folder that is private to those users.
-  /^src\/dev-servers\//,
-  /conformance\.ts$|\/test-support\//,
+  /^src\/tools\/dev-servers\//,
+  /conformance\.ts$/,
 ]
 
 /** Matches the exports of node:fs that create no files. `openSync` is checked separately below. */
@@ -42,8 +42,8 @@ describe('files, folders and sockets', () => {
     expect(having(/\bcreateJiti\((?![^\n]*\bfsCache\b)/)).toEqual([])
     // The pattern skips calls that listen on a TCP port, which they pass as a number or under the name `port`.
     expect(having(/(?:[sS]erver(?:\(\))?|reject\))\.listen\((?!\d|[^\n]*\bport\b)/)).toEqual([
+      'src/components/lock/sqlite/notifications.ts',
       'src/link/server.ts',
-      'src/lock/sqlite/notifications.ts',
     ])
   })
 })

@@ -4,11 +4,11 @@
  */
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { testSeed } from '../../src/testing/random-seed.ts'
+import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
 import { filesOf } from './tree.ts'
 
 const isTestCode = (name: string): boolean =>
-  /\.(ts|mjs|cjs)$/.test(name) && (name.startsWith('test/') || /\.test\.ts$|\/test-support\/|^src\/(?:testing|dev-servers)\//.test(name))
+  /\.(ts|mjs|cjs)$/.test(name) && (name.startsWith('test/') || /\.test\.ts$|^src\/\w+\/(?:testing|dev-servers)\//.test(name))
 
 /** The simulation is exempt, because it replaces `Math.random` with a seeded generator. */
 const isExempt = (name: string): boolean => name.startsWith('test/simulation/') || name === 'test/structure/randomness.test.ts'

@@ -1,5 +1,5 @@
 /** Faults for the leader of a three-member etcd cluster. Each fault returns a function that ends the fault. */
-import type { EtcdCluster, Server } from '../../src/dev-servers/test-support/servers.ts'
+import type { EtcdCluster, Server } from './dev-servers/servers.ts'
 
 type Fault = (cluster: EtcdCluster, leader: Server) => Promise<() => unknown>
 

@@ -10,7 +10,7 @@ import type { ParticipantHandle } from '../../src/databases/participant-contract
 import { mysql } from '../../src/entries/mysql.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import type { Fault } from './every-step.ts'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from './dev-servers/servers.ts'
 import { newDatabase } from './shared-servers.ts'
 
 const servers = ['postgres', 'mariadb'] as const

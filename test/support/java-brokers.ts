@@ -2,7 +2,7 @@
  * Tests of Kafka and RocketMQ are skipped if their brokers are not available, even in CI, because few machines can
  * reach every package registry. With HEADRACE_CASES=all, these tests fail instead.
  */
-import { classPath } from '../../src/dev-servers/maven.ts'
+import { classPath } from '../../src/tools/dev-servers/maven.ts'
 
 /**
  * Downloads the broker's JAR files, and returns a suffix for a test name. The suffix is empty if the broker can start,

@@ -1,5 +1,5 @@
 /** Lets tests read from a command log in a loop. */
-import type { LogEntry, LogReader } from '../../src/command-log/contract.ts'
+import type { LogEntry, LogReader } from '../../src/components/log/contract.ts'
 
 /**
  * Reads the next entries, and throws if the reader is closed. A closed reader returns at once, so a loop that outlives

@@ -1,6 +1,6 @@
 /** A Redis Cluster of three servers, for tests. */
 import { Redis } from 'ioredis'
-import { type Server, startRedis } from '../../src/dev-servers/test-support/servers.ts'
+import { type Server, startRedis } from './dev-servers/servers.ts'
 
 const slots = [
   [0, 5460],

@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { BatchRecord, HomeOptions } from '../../src/home/contract.ts'
-import { commitOf, deadLetterOf, entryOf, outcomeOf } from '../../src/home/test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf, outcomeOf } from './home/harness.ts'
 import { openHome } from '../../src/home/open.ts'
 
 const keysPerCommit = 1_000

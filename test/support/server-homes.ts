@@ -23,7 +23,7 @@ import type {
 import type { Participant } from '../../src/databases/participant-contract.ts'
 import { type MemoryCall, type MemoryFault, type MemoryHandle, memory } from '../../src/entries/memory.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
-import { entryOf, outcomeOf, recordOf } from '../../src/home/test-support/harness.ts'
+import { entryOf, outcomeOf, recordOf } from './home/harness.ts'
 import { isOnServer } from '../../src/home/file-locations.ts'
 import { openSqliteHome } from '../../src/home/sqlite/start.ts'
 import { withServers } from '../../src/home/servers/with-servers.ts'

@@ -12,9 +12,9 @@ import { join } from 'node:path'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import type { TestProject } from 'vitest/node'
-import { testCacheFolder } from '../../src/dev-servers/cache-folder.ts'
-import type { RabbitmqServer } from '../../src/dev-servers/rabbitmq.ts'
-import { type Server, startKafka, startMariadb, startPostgres, startRabbitmq } from '../../src/dev-servers/test-support/servers.ts'
+import { testCacheFolder } from '../../src/tools/dev-servers/cache-folder.ts'
+import type { RabbitmqServer } from '../../src/tools/dev-servers/rabbitmq.ts'
+import { type Server, startKafka, startMariadb, startPostgres, startRabbitmq } from './dev-servers/servers.ts'
 
 declare module 'vitest' {
   interface ProvidedContext {

@@ -1,6 +1,6 @@
 /**
  * Provides a test with a private database or virtual host on a server that all tests of the run share. A test that
- * stops, restarts or reconfigures a server must start a separate server instead: see `src/dev-servers`.
+ * stops, restarts or reconfigures a server must start a separate server instead: see `src/tools/dev-servers`.
  */
 import pg from 'pg'
 import { inject } from 'vitest'

@@ -17,7 +17,7 @@ import {
   defineApp,
   type Outcome,
   type Tables,
-} from '../../src/index.ts'
+} from '../../src/entries/index.ts'
 import { afterTest, startForTest, temporaryFolder } from './apps.ts'
 import { newDatabase } from './shared-servers.ts'
 

@@ -5,8 +5,8 @@
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../../src/entries/sqlite.ts'
-import { accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/index.ts'
-import type { QueueEngine } from '../../src/queue/contract.ts'
+import { accept, command, type Database, type DatabaseHandle, defineApp, type Row, reject } from '../../src/entries/index.ts'
+import type { QueueEngine } from '../../src/components/queue/contract.ts'
 import { collectEvents, startForTest, temporaryFolder } from './apps.ts'
 
 const input = z.object({ table: z.string(), row: z.record(z.string(), z.union([z.string(), z.number(), z.null()])) })

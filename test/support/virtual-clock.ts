@@ -2,7 +2,7 @@
  * A virtual clock for simulation tests. The clock jumps to the next timer whenever no other work is pending. Hours of
  * virtual time pass in milliseconds, and the same seed produces the same run.
  */
-import type { TransactionClock } from '../../src/transaction/clock.ts'
+import type { TransactionClock } from '../../src/components/transaction/clock.ts'
 
 /** The number of event loop turns without a pending timer after which a simulation is considered hung. */
 const idleTurnsMax = 50

@@ -1,7 +1,7 @@
 /** Tests schemas in which a wrong fact from an engine's catalog would make a batch differ from single commands. */
 import { expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
-import { accept, table } from '../../src/index.ts'
+import { accept, table } from '../../src/entries/index.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 
 interface CatalogCase {

@@ -1,6 +1,6 @@
 /** Tests the known edge cases of batching table commands on PostgreSQL, MySQL and MariaDB. */
 import { describe } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { describeEdgeCases } from './edge-cases.ts'
 

@@ -4,7 +4,7 @@
  */
 import { describe, expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
-import { accept, reject, table } from '../../src/index.ts'
+import { accept, reject, table } from '../../src/entries/index.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 import { describeCatalogFacts } from './catalog-facts.ts'
 import { describeKeyOrder } from './key-order.ts'

@@ -1,7 +1,7 @@
 /** Defines the table calls that a command of the differential test consists of, and the handler that executes them. */
 import { inspect } from 'node:util'
 import type { Row, SqlValue } from '../../src/databases/contract.ts'
-import { accept, type Decision, reject, type TableWriter } from '../../src/index.ts'
+import { accept, type Decision, reject, type TableWriter } from '../../src/entries/index.ts'
 import { preciseIsoText } from '../../src/std/precise-dates.ts'
 import { numberedColumn } from './schemas.ts'
 

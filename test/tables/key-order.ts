@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import type { Row } from '../../src/databases/contract.ts'
-import { accept, defineApp, query, table } from '../../src/index.ts'
+import { accept, defineApp, query, table } from '../../src/entries/index.ts'
 import { startForTest, temporaryFolder } from '../support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'
 

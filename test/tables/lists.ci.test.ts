@@ -3,7 +3,7 @@
  * database server. servers.long.test.ts runs all schemas.
  */
 import { describe } from 'vitest'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { differentialOn } from './differential.ts'
 import { describeFaults, listFaults } from './planted.ts'

@@ -1,7 +1,7 @@
 /** Tests that the writes of ordinary schemas stay batched, and that a fallback remains where it is needed. */
 import { describe, expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
-import { accept, table } from '../../src/index.ts'
+import { accept, table } from '../../src/entries/index.ts'
 import { explainFallback } from '../../src/owner/costs/cost-diagnostics.ts'
 import type { Fallback } from '../../src/owner/costs/handler-time-accounting.ts'
 import { collectEvents } from '../support/apps.ts'

@@ -1,7 +1,7 @@
 /** Checks on PostgreSQL, MySQL and MariaDB that batched table commands have the same results as single statements. */
 import { createConnection } from 'mysql2/promise'
 import { describe } from 'vitest'
-import { serverMissing, startMariadb } from '../../src/dev-servers/test-support/servers.ts'
+import { serverMissing, startMariadb } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { afterTest } from '../support/apps.ts'
 import { differentialOn } from './differential.ts'

@@ -6,15 +6,22 @@ import { join } from 'node:path'
 import { pino } from 'pino'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { createCache } from '../../src/cache/index.ts'
+import { createCache } from '../../src/components/cache/index.ts'
 import { ClientError, createClient } from '../../src/client/index.ts'
 import { createServer } from '../../src/edge/index.ts'
 import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
-import { accept, command, defineApp, query } from '../../src/index.ts'
-import { createLocks } from '../../src/lock/index.ts'
-import { logEvents } from '../../src/observe/log.ts'
-import { createQueue } from '../../src/queue/index.ts'
-import { createCoordinator, createOrchestrator, defineSaga, defineTcc, defineThreePhase, receiveCall } from '../../src/transaction/index.ts'
+import { accept, command, defineApp, query } from '../../src/entries/index.ts'
+import { createLocks } from '../../src/components/lock/index.ts'
+import { logEvents } from '../../src/operate/observe/log.ts'
+import { createQueue } from '../../src/components/queue/index.ts'
+import {
+  createCoordinator,
+  createOrchestrator,
+  defineSaga,
+  defineTcc,
+  defineThreePhase,
+  receiveCall,
+} from '../../src/components/transaction/index.ts'
 import { afterTest, errorOf, startForTest, temporaryFolder } from '../support/apps.ts'
 import { refusingAddress } from '../support/refusing-address.ts'
 import { oddThrows } from '../support/odd-throws.ts'

@@ -1,8 +1,8 @@
 /** Restarts every node of an app on PostgreSQL in turn, while orders run and thousands of clients watch their effect. */
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { openFilesLimit } from '../../src/balance/watchers.ts'
-import { serverMissing } from '../../src/dev-servers/test-support/servers.ts'
+import { openFilesLimit } from '../../src/components/balance/watchers.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { Fleet, Load, timeoutMs } from '../balance/fleet.ts'
 import { get } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'

@@ -5,10 +5,10 @@ import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { temporaryFolder } from '../../../test/cli/headrace.ts'
 import { etcdDecisions, etcdLocks } from '../../entries/etcd.ts'
-import { createLocks, type Locks } from '../../lock/index.ts'
+import { createLocks, type Locks } from '../../components/lock/index.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { addEtcdUser, etcdctl, type Server, serverMissing, startEtcd } from '../../dev-servers/test-support/servers.ts'
-import { withoutPolling } from '../../lock/test-support/without-polling.ts'
+import { addEtcdUser, etcdctl, type Server, serverMissing, startEtcd } from '../../../test/support/dev-servers/servers.ts'
+import { withoutPolling } from '../../../test/support/lock/without-polling.ts'
 
 const missing = serverMissing('etcd') ?? serverMissing('openssl')
 const password = 's3cr@t/#'

@@ -1,7 +1,7 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { type MovableTables, moveTables } from './move-tables.ts'
 import { type TableGroup, rowSecuritySql, locationOf, locationSql } from './schema.ts'
 import { postgresScript } from './migration-steps.ts'

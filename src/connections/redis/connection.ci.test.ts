@@ -4,9 +4,9 @@ import { inspect } from 'node:util'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type Server, serverMissing, startRedis } from '../../dev-servers/test-support/servers.ts'
+import { type Server, serverMissing, startRedis } from '../../../test/support/dev-servers/servers.ts'
 import { blockEventLoop } from '../../../test/support/process-pause.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
 import { RedisConnection, type RedisConnectionOptions } from './connection.ts'
 
 const missing = serverMissing('redis')

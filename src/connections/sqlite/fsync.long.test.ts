@@ -19,7 +19,7 @@ class Writes extends LineProcess<{ readonly end: string }> {
   static start(user: string, file: string, failing: string, n: number): Writes {
     const watch = ['-o', `${file}.calls`, '-P', failing, '-e', `trace=${syncs}`]
     const under = ['strace', '-D', '-f', '--seccomp-bpf', '-qq', ...watch, '-e', `inject=${syncs}:error=EIO:when=${n}`]
-    return new Writes(new URL('./test-support/writer-process.mjs', import.meta.url), { user, file }, under)
+    return new Writes(new URL('../../../test/support/connections/sqlite/writer-process.mjs', import.meta.url), { user, file }, under)
   }
 }
 

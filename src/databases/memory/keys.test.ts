@@ -1,9 +1,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import * as fc from 'fast-check'
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
-import { keys, readAs, values } from '../test-support/column-values.ts'
+import { keys, readAs, values } from '../../../test/support/databases/column-values.ts'
 import type { SqlValue } from '../contract.ts'
-import { keyConformance } from '../test-support/key-conformance.ts'
+import { keyConformance } from '../../../test/support/databases/key-conformance.ts'
 import type { MemorySql } from './database.ts'
 
 /**

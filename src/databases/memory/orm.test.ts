@@ -1,5 +1,5 @@
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
-import { ormConformance } from '../test-support/orm-conformance.ts'
+import { ormConformance } from '../../../test/support/databases/orm-conformance.ts'
 
 const tables = Object.fromEntries(['stat', 'sale', 'token', 'billing.Invoice'].map((name) => [name, { key: 'id' }]))
 

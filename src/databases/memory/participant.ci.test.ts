@@ -1,5 +1,5 @@
 import { describe, it } from 'vitest'
-import { participantConformance } from '../test-support/participant-conformance.ts'
+import { participantConformance } from '../../../test/support/databases/participant-conformance.ts'
 import { MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import type { Session } from './store.ts'
 

@@ -3,10 +3,10 @@ import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, codeOf } from '../../../test/support/apps.ts'
 import { openDatabase, startSteps } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, type Row, table } from '../../index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, type Row, table } from '../../entries/index.ts'
 import type { InternalPartitionEpoch, ParticipantHandle } from '../participant-contract.ts'
-import { newGid } from '../test-support/engines.ts'
+import { newGid } from '../../../test/support/databases/engines.ts'
 
 const missing = serverMissing('mariadb')
 

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check'
 import { describe } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { mysqld, serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { keys, readAs, values } from '../test-support/column-values.ts'
-import { type ColumnUnderTest, keyConformance } from '../test-support/key-conformance.ts'
+import { mysqld, serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { keys, readAs, values } from '../../../test/support/databases/column-values.ts'
+import { type ColumnUnderTest, keyConformance } from '../../../test/support/databases/key-conformance.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

@@ -6,7 +6,7 @@ import mysql2 from 'mysql2/promise'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Participant } from '../participant-contract.ts'
-import { onlyOn, type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
+import { onlyOn, type Server, serverMissing, startMariadb } from '../../../test/support/dev-servers/servers.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

@@ -7,9 +7,9 @@ import { type AddressInfo, connect as connectTo, createServer } from 'node:net'
 import { pipeline } from 'node:stream'
 import mysql2 from 'mysql2/promise'
 import { expect, it, onTestFinished } from 'vitest'
-import { codeOf } from '../../testing/assertions.ts'
+import { codeOf } from '../../deprecated/testing/assertions.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { mysqld, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
+import { mysqld, serverMissing, startMariadb } from '../../../test/support/dev-servers/servers.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

@@ -9,14 +9,22 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { startSteps } from '../../../test/support/tables.ts'
-import { type Server, serverMissing, startMariadb } from '../../dev-servers/test-support/servers.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
-import { mysqlFenced, mysqlFenceSql } from '../../lock/mysql/fence.ts'
-import type { QueueEngine } from '../../queue/contract.ts'
-import { addToOutbox, createInbox, type Delivery, inboxSchema, outboxSchema, startOutboxRelay, type Transact } from '../../queue/index.ts'
-import { mysqlSagaSql, participantSagaLog } from '../../transaction/index.ts'
+import { type Server, serverMissing, startMariadb } from '../../../test/support/dev-servers/servers.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
+import { mysqlFenced, mysqlFenceSql } from '../../components/lock/mysql/fence.ts'
+import type { QueueEngine } from '../../components/queue/contract.ts'
+import {
+  addToOutbox,
+  createInbox,
+  type Delivery,
+  inboxSchema,
+  outboxSchema,
+  startOutboxRelay,
+  type Transact,
+} from '../../components/queue/index.ts'
+import { mysqlSagaSql, participantSagaLog } from '../../components/transaction/index.ts'
 import type { Participant } from '../participant-contract.ts'
-import { newGid } from '../test-support/engines.ts'
+import { newGid } from '../../../test/support/databases/engines.ts'
 import { mysql } from './database.ts'
 
 const missing = serverMissing('mariadb')

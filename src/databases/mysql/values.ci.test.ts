@@ -2,13 +2,13 @@
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { onlyOn, serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, table } from '../../index.ts'
-import { codeOf } from '../../testing/assertions.ts'
+import { onlyOn, serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, table } from '../../entries/index.ts'
+import { codeOf } from '../../deprecated/testing/assertions.ts'
 import type { Database, Row } from '../contract.ts'
-import { rowOrderConformance } from '../test-support/row-order-conformance.ts'
-import { selectionConformance } from '../test-support/selection-conformance.ts'
-import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
+import { rowOrderConformance } from '../../../test/support/databases/row-order-conformance.ts'
+import { selectionConformance } from '../../../test/support/databases/selection-conformance.ts'
+import { amounts, openShop, valueConformance } from '../../../test/support/databases/value-conformance.ts'
 
 const missing = serverMissing('mariadb')
 const open = (schema: string) => openShop('mariadb', schema)

@@ -1,10 +1,10 @@
 import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import type { Database } from '../contract.ts'
-import { newGid } from '../test-support/engines.ts'
-import { ormConformance } from '../test-support/orm-conformance.ts'
+import { newGid } from '../../../test/support/databases/engines.ts'
+import { ormConformance } from '../../../test/support/databases/orm-conformance.ts'
 import type { Participant } from '../participant-contract.ts'
 import { postgres } from './database.ts'
 

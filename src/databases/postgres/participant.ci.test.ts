@@ -1,9 +1,9 @@
 import pg from 'pg'
 import { afterAll, beforeAll, describe, it } from 'vitest'
 import type { Participant } from '../participant-contract.ts'
-import { participantConformance } from '../test-support/participant-conformance.ts'
-import { type Server, serverMissing, startPostgres } from '../../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { participantConformance } from '../../../test/support/databases/participant-conformance.ts'
+import { type Server, serverMissing, startPostgres } from '../../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
 import { postgres } from './database.ts'
 
 const missing = serverMissing('postgres')

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, table } from '../../index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, table } from '../../entries/index.ts'
 import type { Database, Row } from '../contract.ts'
-import { rowOrderConformance } from '../test-support/row-order-conformance.ts'
-import { selectionConformance } from '../test-support/selection-conformance.ts'
-import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
+import { rowOrderConformance } from '../../../test/support/databases/row-order-conformance.ts'
+import { selectionConformance } from '../../../test/support/databases/selection-conformance.ts'
+import { amounts, openShop, valueConformance } from '../../../test/support/databases/value-conformance.ts'
 
 const missing = serverMissing('postgres')
 const open = (schema: string) => openShop('postgres', schema)

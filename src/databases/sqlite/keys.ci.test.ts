@@ -3,8 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import * as fc from 'fast-check'
 import { afterAll } from 'vitest'
-import { keys, readAs, values } from '../test-support/column-values.ts'
-import { keyConformance } from '../test-support/key-conformance.ts'
+import { keys, readAs, values } from '../../../test/support/databases/column-values.ts'
+import { keyConformance } from '../../../test/support/databases/key-conformance.ts'
 import { sqlite } from './database.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-keys-'))

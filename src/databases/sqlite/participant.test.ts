@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterAll, beforeAll, describe, it } from 'vitest'
-import { participantConformance } from '../test-support/participant-conformance.ts'
+import { participantConformance } from '../../../test/support/databases/participant-conformance.ts'
 import { sqlite } from './database.ts'
 
 const schema = `

@@ -5,8 +5,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
-import { commitOf } from '../../home/test-support/harness.ts'
-import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from '../../home/sqlite/test-support/homes.ts'
+import { commitOf } from '../../../test/support/home/harness.ts'
+import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from '../../../test/support/home/sqlite/homes.ts'
 import type { Home } from '../../home/contract.ts'
 import { sqlite } from './database.ts'
 

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import type { Database, Row } from '../contract.ts'
-import { rowOrderConformance } from '../test-support/row-order-conformance.ts'
-import { selectionConformance } from '../test-support/selection-conformance.ts'
-import { amounts, openShop, valueConformance } from '../test-support/value-conformance.ts'
+import { rowOrderConformance } from '../../../test/support/databases/row-order-conformance.ts'
+import { selectionConformance } from '../../../test/support/databases/selection-conformance.ts'
+import { amounts, openShop, valueConformance } from '../../../test/support/databases/value-conformance.ts'
 
 describe('values on SQLite', () => {
   valueConformance('sqlite')

@@ -2,7 +2,7 @@
 import type { AnyCommand } from '../../app/command.ts'
 import type { ResolvedOptions } from '../../app/options.ts'
 import type { AnyQuery } from '../../app/query.ts'
-import type { CacheStats } from '../../cache/stats.ts'
+import type { CacheStats } from '../../components/cache/stats.ts'
 import type { HomeCounts } from '../../home/contract.ts'
 import type { OutcomeState as LinkOutcomeState, OwnerStatus, Settled } from '../../link/contract.ts'
 import type { OldLimits } from './options.ts'

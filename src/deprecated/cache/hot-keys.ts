@@ -1,6 +1,6 @@
 /** Saves and loads the list of a cache's hot keys. The list is stored as a single entry in the cache's store. */
-import type { HotKey } from '../../cache/hot-keys.ts'
-import type { Tiers } from '../../cache/tiers.ts'
+import type { HotKey } from '../../components/cache/hot-keys.ts'
+import type { Tiers } from '../../components/cache/tiers.ts'
 
 /** This key cannot collide with the key of a cached value, because namespace names never contain a space. */
 const key = 'hot keys'

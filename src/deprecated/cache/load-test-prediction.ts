@@ -2,7 +2,7 @@
  * Converts the deprecated arguments into the input of the current model, which predicts the cache hits of a load test.
  * The eviction policy of the `CachePlan` determines how much of the time each key stays in the cache.
  */
-import * as models from '../../models/cache-hit-ratio.ts'
+import * as models from '../../components/cache/hit-ratio-model.ts'
 import { type CachePlan, checkRange, residencyOf, type Rank } from './hit-ratio-model.ts'
 
 /** @deprecated This type is used only by `predictCacheRun`, which is deprecated. */

@@ -1,6 +1,6 @@
 /** The deprecated API with which a cache loader reports the version of the value that it loaded. */
-import { Cached } from '../../cache/loading/load-context.ts'
-import { checkLoadMetadata } from '../../cache/options.ts'
+import { Cached } from '../../components/cache/loading/load-context.ts'
+import { checkLoadMetadata } from '../../components/cache/options.ts'
 
 /** @deprecated Use `Cached`. */
 export class Versioned<T> extends Cached<T> {

@@ -3,8 +3,8 @@
  * messages. When the delay of a remaining message expires, the message is published to its topic in the main queue with
  * its original id.
  */
-import type { Delivery, PublishOptions } from '../../queue/message.ts'
-import { consumerLimitTable } from '../../queue/options.ts'
+import type { Delivery, PublishOptions } from '../../components/queue/message.ts'
+import { consumerLimitTable } from '../../components/queue/options.ts'
 
 /** The subset of the queue API that `Companion` uses to drain the deprecated second queue for delayed messages. */
 interface Queue {

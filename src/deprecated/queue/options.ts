@@ -1,5 +1,5 @@
 /** The deprecated options and fields of a queue. */
-import type { GroupCounts, PartitionCounts, QueueEngine } from '../../queue/contract.ts'
+import type { GroupCounts, PartitionCounts, QueueEngine } from '../../components/queue/contract.ts'
 import { type OldOptions, withOldFields } from '../../std/options/deprecation.ts'
 
 /** @deprecated Partition locks are not needed, because every queue engine generates the epochs of its partition leases itself. */

@@ -6,22 +6,22 @@ export {
   /** @deprecated */ type LockHarness,
   /** @deprecated */ lockConformance,
   /** @deprecated */ type TestRunner,
-} from '../../testing/lock-conformance.ts'
+} from './lock-conformance.ts'
 export {
   /** @deprecated */ type InboxHarness,
   /** @deprecated */ inboxConformance,
-} from '../../testing/inbox-conformance.ts'
+} from './inbox-conformance.ts'
 export {
   /** @deprecated */ type SagaLogHarness,
   /** @deprecated */ type SagaLogRunner,
   /** @deprecated */ sagaLogConformance,
-} from '../../testing/saga-log-conformance.ts'
+} from './saga-log-conformance.ts'
 export {
   /** @deprecated */ TcpProxy,
-} from '../../testing/tcp-proxy.ts'
+} from './tcp-proxy.ts'
 export {
   /** @deprecated */ shifting,
   /** @deprecated */ zipf,
   /** @deprecated */ zipfWithScans,
-} from '../../testing/synthetic-cache-workloads.ts'
+} from './synthetic-cache-workloads.ts'
 export * from './servers.ts'

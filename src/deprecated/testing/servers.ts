@@ -6,27 +6,27 @@ export {
   /** @deprecated */ findProgram,
   /** @deprecated */ type ServerKind,
   /** @deprecated */ serverMissing,
-} from '../../dev-servers/binaries.ts'
+} from '../../tools/dev-servers/binaries.ts'
 export {
   /** @deprecated */ type MariadbServerOptions,
   /** @deprecated */ startMariadb,
-} from '../../dev-servers/mariadb.ts'
+} from '../../tools/dev-servers/mariadb.ts'
 export {
   /** @deprecated */ type MemcachedServerOptions,
   /** @deprecated */ startMemcached,
-} from '../../dev-servers/memcached.ts'
+} from '../../tools/dev-servers/memcached.ts'
 export {
   /** @deprecated */ type PostgresServerOptions,
   /** @deprecated */ startPostgres,
-} from '../../dev-servers/postgres.ts'
+} from '../../tools/dev-servers/postgres.ts'
 export {
   /** @deprecated */ type RabbitmqServer,
   /** @deprecated */ type RabbitmqServerOptions,
   /** @deprecated */ startRabbitmq,
-} from '../../dev-servers/rabbitmq.ts'
+} from '../../tools/dev-servers/rabbitmq.ts'
 export {
   /** @deprecated */ type RedisServerOptions,
   /** @deprecated */ startRedis,
-} from '../../dev-servers/redis.ts'
-export type { /** @deprecated */ Server } from '../../dev-servers/server-process.ts'
+} from '../../tools/dev-servers/redis.ts'
+export type { /** @deprecated */ Server } from '../../tools/dev-servers/server-process.ts'
 export { /** @deprecated */ freePort } from '../../std/net/free-port.ts'

@@ -1,7 +1,7 @@
 /** Supports two deprecated names: `Site` for `Deployment`, and `fences` for the transaction option `epochs`. */
 import type { ConnectOptions, PartitionEpoch } from '../../databases/participant-contract.ts'
 import type { OldOptions } from '../../std/options/deprecation.ts'
-import { type Deployment, type DeploymentOptions, openDeployment } from '../../transaction/coordinator/deployment-databases.ts'
+import { type Deployment, type DeploymentOptions, openDeployment } from '../../components/transaction/coordinator/deployment-databases.ts'
 
 /** @deprecated Use `coordinator.deployment`. */
 export interface Site extends Deployment {

@@ -8,7 +8,7 @@ export {
   /** @deprecated Use `coordinator.resolveDoubt()`. */ resolveDoubt,
   /** @deprecated */ type DoubtBranch,
   /** @deprecated */ type DoubtState,
-} from '../../transaction/coordinator/in-doubt.ts'
+} from '../../components/transaction/coordinator/in-doubt.ts'
 export {
   /** @deprecated Use `orchestrator.parked()`, or `headrace saga ls`. */ listRuns,
   /** @deprecated Use `orchestrator.history(id)`, or `headrace saga show`. */ showRun,
@@ -16,7 +16,7 @@ export {
   /** @deprecated */ type RunCall,
   /** @deprecated */ type RunListing,
   /** @deprecated */ type RunStory,
-} from '../../transaction/orchestrator/inspect.ts'
+} from '../../components/transaction/orchestrator/inspect.ts'
 export {
   /** @deprecated Use `tx.explain()`. */ chooseHome,
   /** @deprecated Use `tx.explain()`. */ planCommit,
@@ -25,93 +25,93 @@ export {
   /** @deprecated */ type PlanBranch,
   /** @deprecated */ type PlanInput,
   /** @deprecated */ type Protocol,
-} from '../../transaction/coordinator/commit-protocol-planner.ts'
+} from '../../components/transaction/coordinator/commit-protocol-planner.ts'
 export {
   /** @deprecated Use the fields of a `Doubt` (an in-doubt transaction), which contain the parts of its global transaction id. */ homeTag,
   /** @deprecated Use the fields of a `Doubt` (an in-doubt transaction), which contain the parts of its global transaction id. */ parseGid,
   /** @deprecated */ type GidParts,
-} from '../../transaction/coordinator/global-transaction-id.ts'
+} from '../../components/transaction/coordinator/global-transaction-id.ts'
 export {
   /** @deprecated Use `coordinator.stats()`. */ measuredShare,
   /** @deprecated Use `coordinator.stats()`. */ successOfTry,
   /** @deprecated Use `coordinator.stats()`. */ successWithRetries,
   /** @deprecated */ type Share,
-} from '../../models/transaction-success-rate.ts'
+} from '../../components/transaction/success-rate-model.ts'
 export {
   /** @deprecated docs/components/transactions.md lists the limits. */ coordinatorLimitTable,
   /** @deprecated */ type CoordinatorLimits,
-} from '../../transaction/coordinator/options.ts'
+} from '../../components/transaction/coordinator/options.ts'
 export {
   /** @deprecated docs/components/saga.md lists the limits. */ orchestratorLimitTable,
   /** @deprecated */ type OrchestratorLimits,
-} from '../../transaction/orchestrator/options.ts'
+} from '../../components/transaction/orchestrator/options.ts'
 export type {
   /** @deprecated */ Participant,
   /** @deprecated */ ParticipantHandle,
 } from '../../databases/participant-contract.ts'
 export type {
   /** @deprecated */ TransactionClock,
-} from '../../transaction/clock.ts'
+} from '../../components/transaction/clock.ts'
 export type {
   /** @deprecated */ BeginOptions,
   /** @deprecated */ DatabasesGiven,
   /** @deprecated */ OpenedDatabases,
   /** @deprecated */ TransactionOptions,
-} from '../../transaction/coordinator-contract.ts'
+} from '../../components/transaction/coordinator-contract.ts'
 export type {
   /** @deprecated */ CommitOptions,
   /** @deprecated */ PreparedTransaction,
-} from '../../transaction/global-transaction-contract.ts'
+} from '../../components/transaction/global-transaction-contract.ts'
 export type {
   /** @deprecated */ RecoveredBranch,
   /** @deprecated */ RecoveryReport,
-} from '../../transaction/coordinator/recovery.ts'
+} from '../../components/transaction/coordinator/recovery.ts'
 export type {
   /** @deprecated */ ParticipantStats,
   /** @deprecated */ ProtocolStats,
   /** @deprecated */ SetStats,
   /** @deprecated */ TransactionStats,
-} from '../../transaction/coordinator/stats.ts'
+} from '../../components/transaction/coordinator/stats.ts'
 export type {
   /** @deprecated */ CallHandlers,
   /** @deprecated */ CallOperation,
-} from '../../transaction/http/idempotency-barrier.ts'
+} from '../../components/transaction/http/idempotency-barrier.ts'
 export type {
   /** @deprecated */ HttpFinalStepOptions,
-} from '../../transaction/http/steps.ts'
+} from '../../components/transaction/http/steps.ts'
 export type {
   /** @deprecated */ HttpAnswer,
-} from '../../transaction/http/response.ts'
+} from '../../components/transaction/http/response.ts'
 export type {
   /** @deprecated */ HttpCall,
   /** @deprecated */ HttpRequest,
-} from '../../transaction/http/client.ts'
+} from '../../components/transaction/http/client.ts'
 export type {
   /** @deprecated */ CallLimits,
-} from '../../transaction/orchestrator/call-retry-limits.ts'
+} from '../../components/transaction/orchestrator/call-retry-limits.ts'
 export type {
   /** @deprecated */ WaitOptions,
-} from '../../transaction/orchestrator/orchestrator-contract.ts'
+} from '../../components/transaction/orchestrator/orchestrator-contract.ts'
 export type {
   /** @deprecated */ RunError,
   /** @deprecated */ RunRecord,
-} from '../../transaction/orchestrator/journal.ts'
+} from '../../components/transaction/orchestrator/journal.ts'
 export type {
   /** @deprecated */ CallContext,
-} from '../../transaction/orchestrator/run-executor.ts'
+} from '../../components/transaction/orchestrator/run-executor.ts'
 export type {
   /** @deprecated */ Saga,
   /** @deprecated */ SagaSteps,
-} from '../../transaction/saga/saga.ts'
+} from '../../components/transaction/saga/saga.ts'
 export type {
   /** @deprecated */ Tcc,
   /** @deprecated */ TccFinishContext,
   /** @deprecated */ TccParticipants,
   /** @deprecated */ TccTryContext,
-} from '../../transaction/tcc/tcc.ts'
+} from '../../components/transaction/tcc/tcc.ts'
 export type {
   /** @deprecated */ ThreePhase,
   /** @deprecated */ ThreePhaseContext,
-} from '../../transaction/three-phase/three-phase.ts'
+} from '../../components/transaction/three-phase/three-phase.ts'
 export { retriesFor } from './retries.ts'
 export { openSite, type Site, type SiteOptions } from './deployment-aliases.ts'

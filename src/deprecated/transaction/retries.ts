@@ -1,5 +1,5 @@
 /** Computes the number of retries that a target success probability requires. This is the inverse of `successWithRetries`. */
-import { successOfTry } from '../../models/transaction-success-rate.ts'
+import { successOfTry } from '../../components/transaction/success-rate-model.ts'
 
 /**
  * Returns the number of retries that a transaction needs to succeed with probability `goal`. Returns Infinity if no

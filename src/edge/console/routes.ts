@@ -1,5 +1,5 @@
 /**
- * Serves the console, whose pages are in `src/console`.
+ * Serves the console, whose pages are in `src/tools/console`.
  *
  *   GET  /console/                  the page, and next to it its script, style sheet and icon
  *   POST /console/api/ticket        for `headrace console` (see `admin/console-access.ts`)
@@ -10,7 +10,7 @@
  *        /console/api/…             every admin route
  */
 import type { FastifyInstance, FastifyPluginAsync, FastifyReply, RouteOptions } from 'fastify'
-import { ConsoleAccess } from '../../admin/console-access.ts'
+import { ConsoleAccess } from '../../operate/admin/console-access.ts'
 import { version } from '../../process/package-info.ts'
 import type { Edge } from '../edge.ts'
 import { addAdminRoutes } from '../routes/admin.ts'

@@ -30,7 +30,7 @@
  */
 import { maxHeaderSize, type Server } from 'node:http'
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
-import { guardAdminRoutes, type GuardOptions } from '../../admin/access-control.ts'
+import { guardAdminRoutes, type GuardOptions } from '../../operate/admin/access-control.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import type { Link } from '../../link/contract.ts'
 import { diagnose } from '../../link/app-health-diagnostics.ts'

@@ -4,15 +4,15 @@ import { expect, test, vi } from 'vitest'
 import { z } from 'zod'
 import { afterTest, createNotesApp, sendCommand, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { queueEngines } from '../../../test/support/queue-engines.ts'
-import { connectClient, countingApp, createDatabase } from '../../cluster/test-support/harness.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { connectClient, countingApp, createDatabase } from '../../../test/support/cluster/harness.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqliteQueue } from '../../entries/sqlite.ts'
-import { createQueue } from '../../queue/index.ts'
+import { createQueue } from '../../components/queue/index.ts'
 import { freePort } from '../../std/net/free-port.ts'
-import { createOrchestrator, defineSaga, participantSagaLog, postgresSagaSql } from '../../transaction/index.ts'
+import { createOrchestrator, defineSaga, participantSagaLog, postgresSagaSql } from '../../components/transaction/index.ts'
 import { headrace } from '../plugin.ts'
-import { attentionClient, patiently, serveAttention, token } from './test-support/attention-client.ts'
+import { attentionClient, patiently, serveAttention, token } from '../../../test/support/edge/routes/attention-client.ts'
 
 const fail = () => Promise.reject(new Error('SMTP is down'))
 
@@ -22,7 +22,7 @@ test("lists the components of the user's server and of an app file's process, ea
   afterTest(() => vi.unstubAllEnvs())
   const server = Fastify({ pluginTimeout: 0 })
   afterTest(() => server.close())
-  const app = fileURLToPath(new URL('test-support/attention-app.mjs', import.meta.url))
+  const app = fileURLToPath(new URL('../../../test/support/edge/routes/attention-app.mjs', import.meta.url))
   const port = await freePort()
   await server.register(headrace, { app, operations: { port, token } })
   await server.listen({ port: 0, host: '127.0.0.1' })

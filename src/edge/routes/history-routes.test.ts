@@ -2,7 +2,7 @@ import Fastify from 'fastify'
 import { expect, test } from 'vitest'
 import { afterTest } from '../../../test/support/apps.ts'
 import type { Link } from '../../link/contract.ts'
-import { ScriptApp } from '../../owner/follow-ups/test-support/script-app.ts'
+import { ScriptApp } from '../../../test/support/owner/follow-ups/script-app.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { adminRoutes } from './admin.ts'
 

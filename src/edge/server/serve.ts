@@ -13,7 +13,7 @@
  */
 import type { Socket } from 'node:net'
 import { fastify as createFastify, type FastifyBaseLogger, type FastifyInstance } from 'fastify'
-import type { GuardOptions } from '../../admin/access-control.ts'
+import type { GuardOptions } from '../../operate/admin/access-control.ts'
 import type { App } from '../../app/contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { StopDeadline } from '../../link/stop-deadline.ts'

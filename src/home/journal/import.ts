@@ -17,7 +17,7 @@
 import type { Decision } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { gidPrefix } from '../../transaction/coordinator/global-transaction-id.ts'
+import { gidPrefix } from '../../components/transaction/coordinator/global-transaction-id.ts'
 import type { HomeOptions } from '../contract.ts'
 import { homeServerOf, isOnServer } from '../file-locations.ts'
 import { decisionsMax, resolveBranches } from '../move/resolve-branches.ts'

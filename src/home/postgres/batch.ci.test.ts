@@ -7,11 +7,11 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Database } from '../../databases/contract.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import type { Batch } from '../contract.ts'
-import { entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
-import { codeOf } from '../../testing/assertions.ts'
-import { behindProxy, opened, store } from './test-support/homes.ts'
+import { entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'
+import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { behindProxy, opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
 

@@ -4,11 +4,11 @@
  */
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { serverMissing, startPgbouncer, type Server } from '../../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { homeConformance } from '../test-support/conformance.ts'
-import { codeOf } from '../../testing/assertions.ts'
-import { newStore, store } from './test-support/homes.ts'
+import { serverMissing, startPgbouncer, type Server } from '../../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { homeConformance } from '../../../test/support/home/conformance.ts'
+import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { newStore, store } from '../../../test/support/home/postgres/homes.ts'
 
 const withoutPostgres = serverMissing('postgres')
 const missing = withoutPostgres ?? serverMissing('pgbouncer')

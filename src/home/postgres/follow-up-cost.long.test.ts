@@ -6,10 +6,10 @@ import pg from 'pg'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { firstPage } from '../test-support/harness.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { firstPage } from '../../../test/support/home/harness.ts'
 import * as sql from './follow-up-statements.ts'
-import { store } from './test-support/homes.ts'
+import { store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
 const stored = 60_000

@@ -6,14 +6,14 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import type { HomeOptions } from '../contract.ts'
-import { entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
-import { codeOf } from '../../testing/assertions.ts'
+import { entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'
+import { codeOf } from '../../deprecated/testing/assertions.ts'
 import type { SharedHome } from '../cluster-contract.ts'
 import { shareHome } from '../open.ts'
-import { type DatabaseStore, opened, store } from './test-support/homes.ts'
+import { type DatabaseStore, opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
 /** The size in bytes of the last two protocol messages: Execute for the COMMIT, and Sync. */

@@ -1,8 +1,8 @@
 import { describe, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { homeConformance } from '../test-support/conformance.ts'
-import { newStore } from './test-support/homes.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { homeConformance } from '../../../test/support/home/conformance.ts'
+import { newStore } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
 

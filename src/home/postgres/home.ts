@@ -27,7 +27,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../../components/queue/outbox/feed-contract.ts'
 import {
   type Batch,
   type BlockedKey,

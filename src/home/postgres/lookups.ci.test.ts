@@ -3,10 +3,10 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { PostgresConnection } from '../../connections/postgres/connection.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { commitOf, entryOf, outcomeOf } from '../test-support/harness.ts'
-import { opened, store } from './test-support/homes.ts'
+import { commitOf, entryOf, outcomeOf } from '../../../test/support/home/harness.ts'
+import { opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
 const duePage = { lane: 'any', after: { due: 0, number: 0 }, until: 1, limit: 1, bytesMax: 1_000 }

@@ -11,7 +11,7 @@
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { arrayOf } from '../../databases/postgres/methods/values.ts'
-import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../../components/queue/outbox/feed-contract.ts'
 import type { BlockedKey, DeadLetter, Entry, InheritedBatch, KnownId, ParkedPage, QueuedEvent, StoredEvent } from '../contract.ts'
 import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../dead-events.ts'
 import { serializeRotation, type TableRotation } from './table-rotation.ts'

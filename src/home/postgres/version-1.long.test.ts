@@ -5,10 +5,10 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import { homeTablePrivilegesV1 } from '../../databases/postgres/system-tables/home-tables.ts'
 import { tablePrivileges } from '../../databases/sql/system-tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { commitOf, deadLetterOf, entryOf, fill, positionsOf } from '../test-support/harness.ts'
-import { codeOf } from '../../testing/assertions.ts'
-import { type DatabaseStore, opened, store } from './test-support/homes.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { commitOf, deadLetterOf, entryOf, fill, positionsOf } from '../../../test/support/home/harness.ts'
+import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { type DatabaseStore, opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
 const version = async (at: DatabaseStore) => Number((await at.sql('select max(value) as value from headrace.headrace_meta'))[0]?.['value'])

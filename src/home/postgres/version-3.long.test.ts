@@ -4,9 +4,9 @@ import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import { allPrivileges } from '../../databases/postgres/system-tables/tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { changesOf, firstPage, followUpOf } from '../test-support/harness.ts'
-import { opened, store } from './test-support/homes.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { changesOf, firstPage, followUpOf } from '../../../test/support/home/harness.ts'
+import { opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
 

@@ -15,7 +15,7 @@ import { BatchNotes, pageMax } from './batch-watermarks.ts'
 import type { DecidingHome, Home } from '../contract.ts'
 import { protectNotedMarkers } from './lost-batch-detector.ts'
 import { deploymentOf } from './recovery.ts'
-import { recordOf } from '../test-support/harness.ts'
+import { recordOf } from '../../../test/support/home/harness.ts'
 
 beforeEach(() => useSteppedClock(20))
 afterEach(cleanUp)

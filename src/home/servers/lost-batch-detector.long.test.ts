@@ -5,9 +5,9 @@ import { z } from 'zod'
 import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp } from '../../index.ts'
-import { serverMissing, startPostgres } from '../../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
+import { serverMissing, startPostgres } from '../../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
 
 const longer = { timeout: 30_000 }
 const schema = 'create table if not exists step (n integer primary key, at_ms bigint not null)'

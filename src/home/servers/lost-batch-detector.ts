@@ -19,7 +19,7 @@ import type { Decision, DecisionLog, Participant } from '../../databases/partici
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
-import { gidPrefix, parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
+import { gidPrefix, parseGid } from '../../components/transaction/coordinator/global-transaction-id.ts'
 import { BatchNotes, compareBatches, type NotedBatch, pageMax } from './batch-watermarks.ts'
 import { reportLostBatches } from '../lost-batch-warning.ts'
 

@@ -3,9 +3,9 @@ import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, type Row, table } from '../../index.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, type Row, table } from '../../entries/index.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 

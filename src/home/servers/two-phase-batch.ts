@@ -18,7 +18,7 @@ import type { Decision, Participant } from '../../databases/participant-contract
 import { pause } from '../../std/async/backoff.ts'
 import { isRetryable } from '../../std/async/retry.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { CommitReceipt, GlobalTransaction } from '../../transaction/global-transaction-contract.ts'
+import type { CommitReceipt, GlobalTransaction } from '../../components/transaction/global-transaction-contract.ts'
 import { BatchFailures, isConflict } from '../batch-failures.ts'
 import type { Batch, BatchRecord, Committed, DecidingBatch } from '../contract.ts'
 

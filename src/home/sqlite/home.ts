@@ -4,7 +4,7 @@
  */
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../../components/queue/outbox/feed-contract.ts'
 import type {
   BlockedKey,
   DeadLetter,

@@ -2,8 +2,8 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { sqlite } from '../../databases/sqlite/database.ts'
-import { recordOf } from '../test-support/harness.ts'
-import { copyAsIfKilled, newFolder, openOn, rowsIn } from './test-support/homes.ts'
+import { recordOf } from '../../../test/support/home/harness.ts'
+import { copyAsIfKilled, newFolder, openOn, rowsIn } from '../../../test/support/home/sqlite/homes.ts'
 
 const names = ['left', 'right']
 const schema = 'create table if not exists post (id integer primary key, label text, anything)'

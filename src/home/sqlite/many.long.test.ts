@@ -1,7 +1,7 @@
 /** Tests a SQLite home that holds the outcomes of a busy day. */
 import { expect, test } from 'vitest'
-import { commitOf, entryOf, outcomeOf } from '../test-support/harness.ts'
-import { copyAsIfKilled, newFolder, openOn } from './test-support/homes.ts'
+import { commitOf, entryOf, outcomeOf } from '../../../test/support/home/harness.ts'
+import { copyAsIfKilled, newFolder, openOn } from '../../../test/support/home/sqlite/homes.ts'
 
 const outcomesOfADay = 1_000_000
 /** The limit for the start, in milliseconds of CPU time. Wall-clock time would depend too much on the load of the machine. */

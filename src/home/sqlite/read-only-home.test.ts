@@ -1,8 +1,8 @@
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { DecidingHome } from '../contract.ts'
-import { fill } from '../test-support/harness.ts'
-import { newFolder, openOn } from './test-support/homes.ts'
+import { fill } from '../../../test/support/home/harness.ts'
+import { newFolder, openOn } from '../../../test/support/home/sqlite/homes.ts'
 import { openHomeReadOnly, type ReadOnlyHome } from './read-only-home.ts'
 
 function openRecords(dataDir: string, forOutcomes: boolean): ReadOnlyHome['records'] {

@@ -10,11 +10,11 @@ import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
 import { sqlite } from '../../databases/sqlite/database.ts'
-import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
+import { commitOf, entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'
 import { SqliteBatch } from './batch.ts'
 import { AppFile } from './file.ts'
 import { createLastWriteTable } from './last-write.ts'
-import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn } from './test-support/homes.ts'
+import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn } from '../../../test/support/home/sqlite/homes.ts'
 
 const one = ['left'] as const
 const two = ['left', 'right'] as const

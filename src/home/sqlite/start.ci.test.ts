@@ -4,8 +4,8 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, test } from 'vitest'
 import { sqlite } from '../../databases/sqlite/database.ts'
-import { commitOf, entryOf, outcomeOf, recordOf } from '../test-support/harness.ts'
-import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from './test-support/homes.ts'
+import { commitOf, entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'
+import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from '../../../test/support/home/sqlite/homes.ts'
 
 const one = ['left'] as const
 const two = ['left', 'right'] as const

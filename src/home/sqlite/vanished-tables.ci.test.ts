@@ -5,13 +5,13 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { collectEvents, createNotesApp, errorOf, rowsOf, temporaryFolder } from '../../../test/support/apps.ts'
 import type { App } from '../../app/contract.ts'
-import { startOverInFiles } from '../../cli/migrate/start-over.ts'
-import { homeOptionsOf } from '../../cli/shell/app-home.ts'
-import { accept, command, defineApp } from '../../index.ts'
-import { accountIn, bank, start } from '../../partitions/test-support/bank.ts'
+import { startOverInFiles } from '../../tools/cli/migrate/start-over.ts'
+import { homeOptionsOf } from '../../tools/cli/shell/app-home.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
+import { accountIn, bank, start } from '../../../test/support/partitions/bank.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { openHome } from '../open.ts'
-import { tamper } from './test-support/homes.ts'
+import { tamper } from '../../../test/support/home/sqlite/homes.ts'
 
 const payment = { account: accountIn(1, 2), amount: 100 }
 const bankIn = (dataDir: string, partitions?: number) => bank(null, { dataDir, partitions })

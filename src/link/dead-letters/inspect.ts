@@ -4,7 +4,7 @@
  */
 import type { DeadLetter } from '../../home/contract.ts'
 import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
-import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../../components/queue/outbox/feed-contract.ts'
 import { errorPattern } from '../../std/errors/error-pattern.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 import type { Operations } from '../contract.ts'

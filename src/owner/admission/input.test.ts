@@ -11,7 +11,7 @@ import {
   sendCommand,
   temporaryFolder,
 } from '../../../test/support/apps.ts'
-import { type AnyCommand, accept, type App, type AppOptions, command, defineApp } from '../../index.ts'
+import { type AnyCommand, accept, type App, type AppOptions, command, defineApp } from '../../entries/index.ts'
 
 async function appOf(commands: readonly AnyCommand[], options: AppOptions = {}): Promise<App> {
   return startForTest(defineApp({ name: 'door', commands, dataDir: temporaryFolder(), ...options }))

@@ -11,7 +11,7 @@ import {
   stateOf,
   temporaryFolder,
 } from '../../../test/support/apps.ts'
-import { accept, command, defineApp } from '../../index.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
 
 const blocking: NotesOptions = {

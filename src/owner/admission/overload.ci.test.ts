@@ -14,8 +14,8 @@ import {
   temporaryFolder,
   type TestReceipt,
 } from '../../../test/support/apps.ts'
-import type { HeadraceError } from '../../index.ts'
-import { sqliteQueue } from '../../queue/sqlite/engine.ts'
+import type { HeadraceError } from '../../entries/index.ts'
+import { sqliteQueue } from '../../components/queue/sqlite/engine.ts'
 
 const capacity = 20
 

@@ -1,7 +1,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { codeOf, errorOf, startForTest, sendCommand, temporaryFolder } from '../../../test/support/apps.ts'
-import { accept, command, defineApp, type Rates } from '../../index.ts'
+import { accept, command, defineApp, type Rates } from '../../entries/index.ts'
 import { RateLimiter } from './rate-limiter.ts'
 
 /** Creates a rate limiter with a clock that the test advances. */

@@ -19,7 +19,7 @@ import {
 } from '../../../test/support/apps.ts'
 import { sqliteQueue } from '../../entries/sqlite.ts'
 import { SqliteHome } from '../../home/sqlite/home.ts'
-import { type AppOptions, accept, command, defineApp, HeadraceError, type Rates } from '../../index.ts'
+import { type AppOptions, accept, command, defineApp, HeadraceError, type Rates } from '../../entries/index.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
 

@@ -10,7 +10,7 @@
  * *overdue*. Overdue requests get half of each batch, oldest first.
  */
 import { type Limits, limitTable } from '../../app/options.ts'
-import type { Priority } from '../../queue/contract.ts'
+import type { Priority } from '../../components/queue/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { FifoSet } from '../../std/collections/fifo-set.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

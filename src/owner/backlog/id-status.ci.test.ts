@@ -12,9 +12,9 @@ import {
   sendCommand,
   temporaryFolder,
 } from '../../../test/support/apps.ts'
-import { accept, type App, command, defineApp } from '../../index.ts'
+import { accept, type App, command, defineApp } from '../../entries/index.ts'
 import { openApp } from '../../cluster/open-app.ts'
-import { sqliteQueue } from '../../queue/sqlite/engine.ts'
+import { sqliteQueue } from '../../components/queue/sqlite/engine.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { SqliteHome } from '../../home/sqlite/home.ts'

@@ -8,9 +8,9 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, codeOf, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, type Database, defineApp, query, reject } from '../../index.ts'
+import { accept, command, type Database, defineApp, query, reject } from '../../entries/index.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { createClosableHandles } from './closable-database-handles.ts'
 
 const missing = serverMissing('postgres')

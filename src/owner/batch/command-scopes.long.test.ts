@@ -7,12 +7,12 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import type { Branch, ParticipantHandle } from '../../databases/participant-contract.ts'
-import { newGid } from '../../databases/test-support/engines.ts'
-import { serverMissing, startPgbouncer } from '../../dev-servers/test-support/servers.ts'
+import { newGid } from '../../../test/support/databases/engines.ts'
+import { serverMissing, startPgbouncer } from '../../../test/support/dev-servers/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, type DatabaseHandle, defineApp, query, type ReadDatabase, reject, type Row, table } from '../../index.ts'
+import { accept, command, type DatabaseHandle, defineApp, query, type ReadDatabase, reject, type Row, table } from '../../entries/index.ts'
 
 async function migrated(handle: ParticipantHandle): Promise<ParticipantHandle> {
   const participant = await handle.connect()

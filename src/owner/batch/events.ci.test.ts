@@ -5,9 +5,9 @@ import { z } from 'zod'
 import { afterTest, codeOf, errorOf, collectEvents, sendCommand, temporaryFolder } from '../../../test/support/apps.ts'
 import type { EventOptions } from '../../app/definition.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { sqliteQueue } from '../../queue/sqlite/engine.ts'
-import { type App, accept, command, defineApp, reject } from '../../index.ts'
-import type { QueueEngine } from '../../queue/contract.ts'
+import { sqliteQueue } from '../../components/queue/sqlite/engine.ts'
+import { type App, accept, command, defineApp, reject } from '../../entries/index.ts'
+import type { QueueEngine } from '../../components/queue/contract.ts'
 
 const topic = 'order.placed'
 

@@ -6,8 +6,8 @@ import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import type { Database } from '../../databases/contract.ts'
 import { redisLocks } from '../../entries/redis.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { type AnyCommand, accept, type App, type AppOptions, command, defineApp, HeadraceError, reject } from '../../index.ts'
-import { createLocks } from '../../lock/index.ts'
+import { type AnyCommand, accept, type App, type AppOptions, command, defineApp, HeadraceError, reject } from '../../entries/index.ts'
+import { createLocks } from '../../components/lock/index.ts'
 
 const fast = { retryBaseMs: 1, retryMaxMs: 1 }
 const input = z.object({ n: z.number() })

@@ -7,10 +7,10 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
-import { startRelay } from '../../connections/postgres/test-support/relay.ts'
+import { startRelay } from '../../../test/support/connections/postgres/relay.ts'
 import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
 
 /** Once `hold` has been called, the responses to the next message that contains 'first' wait for `release` or `cut`. */
 async function startHoldingRelay(targetUrl: string) {

@@ -2,7 +2,7 @@ import { inspect } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
-import { accept, command, defineApp, reject } from '../../index.ts'
+import { accept, command, defineApp, reject } from '../../entries/index.ts'
 import { createRandom } from '../../std/random.ts'
 import { InputSnapshot, withBorrowedInputs } from './input-snapshots.ts'
 

@@ -1,5 +1,5 @@
 /** Checks the keys that a command invalidates. This happens before the commit, because a command cannot fail afterwards. */
-import { checkKey } from '../../cache/options.ts'
+import { checkKey } from '../../components/cache/options.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
 

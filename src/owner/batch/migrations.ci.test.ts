@@ -6,9 +6,9 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
 import { ConnectionPool } from '../../connections/postgres/pool.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, defineApp, query, table } from '../../index.ts'
+import { accept, command, defineApp, query, table } from '../../entries/index.ts'
 
 const deferredKey = 'alter table child add foreign key (parent) references parent initially deferred'
 const schema = `create table parent (id int primary key); create table child (id int primary key, parent int);

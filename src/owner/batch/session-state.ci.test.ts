@@ -6,13 +6,13 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { newGid } from '../../databases/test-support/engines.ts'
-import { onlyOn } from '../../dev-servers/mysql.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { newGid } from '../../../test/support/databases/engines.ts'
+import { onlyOn } from '../../tools/dev-servers/mysql.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { kyselyFor } from '../../entries/kysely.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, type DatabaseHandle, defineApp, type ReadDatabase, type Row, reject, table } from '../../index.ts'
+import { accept, command, type DatabaseHandle, defineApp, type ReadDatabase, type Row, reject, table } from '../../entries/index.ts'
 
 const noMariadb = serverMissing('mariadb')
 const tables = (key: string) => `create table cart (id ${key} primary key, name varchar(9) unique);

@@ -4,7 +4,7 @@
  */
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
-import { idBytes, idBytesAtStart, outcomesWarnShare } from '../../models/outcome-storage-costs.ts'
+import { idBytes, idBytesAtStart, outcomesWarnShare } from './outcome-storage-costs.ts'
 import { formatBytes } from '../../std/text/format.ts'
 import type { AdmissionControl } from '../admission/admission-control.ts'
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { resolveOptions } from '../../app/options.ts'
 import { noCounts } from '../../home/contract.ts'
-import { idBytesAtStart, outcomeCosts, capacityFor } from '../../models/outcome-storage-costs.ts'
+import { idBytesAtStart, outcomeCosts, capacityFor } from './outcome-storage-costs.ts'
 import { AdmissionControl } from '../admission/admission-control.ts'
 import { checkSustainableRate, diskForOutcomes } from './sustainable-rate.ts'
 import { CapacityMonitor } from './monitor.ts'

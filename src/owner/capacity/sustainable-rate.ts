@@ -5,7 +5,7 @@
 import type { Limits } from '../../app/options.ts'
 import type { HomeSpace } from '../../home/contract.ts'
 import { type Finding, finding } from '../../link/doctor-report-contract.ts'
-import { defaultPerSecond, type HomeKind, idsThatFit, outcomeCosts, capacityFor } from '../../models/outcome-storage-costs.ts'
+import { defaultPerSecond, type HomeKind, idsThatFit, outcomeCosts, capacityFor } from './outcome-storage-costs.ts'
 import { formatBytes, formatElapsed } from '../../std/text/format.ts'
 import { memoryBytes } from '../../std/os/machine.ts'
 

@@ -10,7 +10,7 @@
 import type { Definition } from '../../app/definition.ts'
 import type { Home } from '../../home/contract.ts'
 import type { LogHealthMetrics } from '../../link/health-contract.ts'
-import type { LogEngine, LogReader } from '../../command-log/contract.ts'
+import type { LogEngine, LogReader } from '../../components/log/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'

@@ -11,8 +11,8 @@
  * been reused.
  */
 import type { Home, QueuedEvent } from '../../home/contract.ts'
-import type { LogEngine, LogWriter } from '../../command-log/contract.ts'
-import { LogPublisher, type Receipts } from '../../queue/outbox/log-publisher.ts'
+import type { LogEngine, LogWriter } from '../../components/log/contract.ts'
+import { LogPublisher, type Receipts } from '../../components/queue/outbox/log-publisher.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 export type PublisherHome = Pick<Home, 'events' | 'isOwned'>

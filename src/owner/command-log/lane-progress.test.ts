@@ -2,7 +2,7 @@ import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import type { SetAsideEvent } from '../../home/contract.ts'
 import { LaneProgress, type TrackedEntry } from './lane-progress.ts'
-import { logMessage } from './test-support/memory-log.ts'
+import { logMessage } from '../../../test/support/owner/command-log/memory-log.ts'
 
 const step = fc.oneof(
   fc.record({ read: fc.constantFrom('a', 'b', 'c') }),

@@ -12,7 +12,7 @@
  * position causes no commit until `flushSkipped` is called.
  */
 import type { BatchRecord, SetAsideEvent } from '../../home/contract.ts'
-import type { LogEntry } from '../../command-log/contract.ts'
+import type { LogEntry } from '../../components/log/contract.ts'
 import { Deque } from '../../std/collections/deque.ts'
 
 export interface TrackedEntry {

@@ -13,7 +13,7 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Caller, CommandMessage } from '../../link/contract.ts'
-import type { LogEntry, LogMessage } from '../../command-log/contract.ts'
+import type { LogEntry, LogMessage } from '../../components/log/contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'

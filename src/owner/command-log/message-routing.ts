@@ -5,7 +5,7 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import { byTenant, routingValueIn } from '../../app/routing.ts'
-import type { LogMessage } from '../../command-log/contract.ts'
+import type { LogMessage } from '../../components/log/contract.ts'
 import { utf8Of } from '../../std/json/encoding.ts'
 
 /** Matches control characters other than whitespace, and the replacement for bytes that are not UTF-8. */

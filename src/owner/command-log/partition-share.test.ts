@@ -1,17 +1,17 @@
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { codeOf, temporaryFolder } from '../../../test/support/apps.ts'
-import type { LogMessage } from '../../command-log/contract.ts'
+import type { LogMessage } from '../../components/log/contract.ts'
 import type { StoredFollowUp } from '../../home/follow-up-contract.ts'
 import type { PartitionLogState } from '../../home/partition-contract.ts'
-import { accountIn, bank, start } from '../../partitions/test-support/bank.ts'
+import { accountIn, bank, start } from '../../../test/support/partitions/bank.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { CommitPlan } from '../follow-ups/commit-plan.ts'
 import { CrossPartition, initialState } from '../follow-ups/cross-partition.ts'
 import { LoadedFollowUps } from '../follow-ups/loaded-follow-ups.ts'
 import { routingValueOfMessage } from './message-routing.ts'
 import { inheritLogState, PartitionShare } from './partition-share.ts'
-import { logMessage, MemoryLog } from './test-support/memory-log.ts'
+import { logMessage, MemoryLog } from '../../../test/support/owner/command-log/memory-log.ts'
 
 const { commands } = bank(null).app.definition
 const deposit = (body: string): LogMessage => logMessage(7, { type: 'deposit' }, body)

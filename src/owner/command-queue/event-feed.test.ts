@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { commitOf } from '../../home/test-support/harness.ts'
-import { newFolder, openOn } from '../../home/sqlite/test-support/homes.ts'
+import { commitOf } from '../../../test/support/home/harness.ts'
+import { newFolder, openOn } from '../../../test/support/home/sqlite/homes.ts'
 import { EventFeed, type EventHome } from './event-feed.ts'
 
 const event = (topic: string, id: number) => ({ topic, key: 'a', id: String(id), headers: '{}', body: '1', at: 1 })

@@ -7,7 +7,7 @@
  * have full buffers, so that this backlog does not delay the other topics after a start.
  */
 import type { Home, QueuedEvent } from '../../home/contract.ts'
-import type { Feed, FeedPage, RefusedItem } from '../../queue/outbox/feed-contract.ts'
+import type { Feed, FeedPage, RefusedItem } from '../../components/queue/outbox/feed-contract.ts'
 
 /** The maximum number of events in one read, and the approximate maximum length of their bodies in total, in characters. */
 const defaultReadMax = 500

@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { codeOf } from '../../../test/support/apps.ts'
 import type { QueuedEvent } from '../../home/contract.ts'
-import type { NewMessage, QueueEngine } from '../../queue/contract.ts'
+import type { NewMessage, QueueEngine } from '../../components/queue/contract.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

@@ -4,10 +4,10 @@
  * arrival, to the partitions for their command keys.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
-import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../queue/contract.ts'
-import { startLeaseRenewal } from '../../queue/consumer/lease-renewal.ts'
-import { LeaseCalls } from '../../queue/consumer/retrying-lease-client.ts'
-import { checkConsumerLimits, type ConsumerLimits } from '../../queue/options.ts'
+import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../components/queue/contract.ts'
+import { startLeaseRenewal } from '../../components/queue/consumer/lease-renewal.ts'
+import { LeaseCalls } from '../../components/queue/consumer/retrying-lease-client.ts'
+import { checkConsumerLimits, type ConsumerLimits } from '../../components/queue/options.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'

@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqlite, sqliteQueue } from '../../entries/sqlite.ts'
-import { accept, command, defineApp } from '../../index.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
 
 it('leaves a message in the queue without a warning if its validation fails after the app has stopped', async () => {

@@ -4,7 +4,7 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import type { CommandMessage } from '../../link/contract.ts'
-import type { QueueMessage } from '../../queue/contract.ts'
+import type { QueueMessage } from '../../components/queue/contract.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type ValidatedCommand, validateCommand } from '../admission/validate.ts'

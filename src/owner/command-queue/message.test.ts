@@ -1,7 +1,7 @@
 /** Tests the parsing of commands that other programs publish to the queue. */
 import { expect, test } from 'vitest'
-import type { QueueMessage } from '../../queue/contract.ts'
-import { parseMessageBody } from '../../queue/message.ts'
+import type { QueueMessage } from '../../components/queue/contract.ts'
+import { parseMessageBody } from '../../components/queue/message.ts'
 import { parseCommand } from './message.ts'
 
 const message = (body: string, caller = ''): QueueMessage =>

@@ -19,8 +19,8 @@
  */
 import type { Limits } from '../../app/options.ts'
 import type { CommandMessage } from '../../link/contract.ts'
-import type { NewMessage, QueueMessage } from '../../queue/contract.ts'
-import { type Partitioning, partitionOfKey } from '../../queue/partition.ts'
+import type { NewMessage, QueueMessage } from '../../components/queue/contract.ts'
+import { type Partitioning, partitionOfKey } from '../../components/queue/partition.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 import { jsonDepth, jsonText } from '../../std/json/json-checks.ts'

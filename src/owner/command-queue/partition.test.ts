@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqliteQueue } from '../../entries/sqlite.ts'
-import type { NewMessage } from '../../queue/contract.ts'
+import type { NewMessage } from '../../components/queue/contract.ts'
 import { CommandPartition } from './partition.ts'
 
 const message = (id: string): NewMessage => ({

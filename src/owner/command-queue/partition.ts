@@ -17,8 +17,8 @@
  */
 import { publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
-import type { QueueLease, QueueMessage, QueueTopic } from '../../queue/contract.ts'
-import { isLeaseEndedError, startLeaseRenewal } from '../../queue/consumer/lease-renewal.ts'
+import type { QueueLease, QueueMessage, QueueTopic } from '../../components/queue/contract.ts'
+import { isLeaseEndedError, startLeaseRenewal } from '../../components/queue/consumer/lease-renewal.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'

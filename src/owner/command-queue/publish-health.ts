@@ -4,8 +4,8 @@
  * lasts.
  */
 import type { StorageFault } from '../../link/health-contract.ts'
-import type { AppendTarget } from '../../queue/producer/publish-batcher.ts'
-import type { QueueTopic } from '../../queue/contract.ts'
+import type { AppendTarget } from '../../components/queue/producer/publish-batcher.ts'
+import type { QueueTopic } from '../../components/queue/contract.ts'
 import { HealthProbe } from '../../std/async/health-probe.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'

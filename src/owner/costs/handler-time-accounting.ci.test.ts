@@ -4,8 +4,8 @@ import { z } from 'zod'
 import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
-import { serverMissing } from '../../dev-servers/binaries.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
+import { serverMissing } from '../../tools/dev-servers/binaries.ts'
 
 interface Stock {
   id: number

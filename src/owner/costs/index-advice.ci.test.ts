@@ -3,8 +3,8 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../dev-servers/binaries.ts'
-import { accept, command, defineApp, query, table } from '../../index.ts'
+import { serverMissing } from '../../tools/dev-servers/binaries.ts'
+import { accept, command, defineApp, query, table } from '../../entries/index.ts'
 
 interface Bid {
   id: number

@@ -9,11 +9,11 @@ import { afterTest, codeOf, collectEvents, startForTest, temporaryFolder } from 
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { type AppOptions, accept, command, defineApp } from '../../index.ts'
-import { sqlTemplate } from '../../queue/outbox/inbox.ts'
-import { interceptedUrl } from '../../queue/test-support/protocol-proxy.ts'
+import { type AppOptions, accept, command, defineApp } from '../../entries/index.ts'
+import { sqlTemplate } from '../../components/queue/outbox/inbox.ts'
+import { interceptedUrl } from '../../../test/support/queue/protocol-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { mysqld, onlyOn, type Server, serverMissing, startMariadb, startPostgres } from '../../dev-servers/test-support/servers.ts'
+import { mysqld, onlyOn, type Server, serverMissing, startMariadb, startPostgres } from '../../../test/support/dev-servers/servers.ts'
 
 type Handle = ReturnType<typeof postgres> | ReturnType<typeof mysql>
 

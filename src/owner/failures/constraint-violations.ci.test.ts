@@ -9,7 +9,7 @@ import { commandFor } from '../../../test/support/commands.ts'
 import { forms, errorHidingWrites, item, itemSchema, openShop, defineViolationTests } from '../../../test/support/violations.ts'
 import { memory } from '../../entries/memory.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { sqliteQueue } from '../../queue/sqlite/engine.ts'
+import { sqliteQueue } from '../../components/queue/sqlite/engine.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { splitAtViolation } from './constraint-violations.ts'
 

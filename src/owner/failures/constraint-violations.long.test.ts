@@ -11,7 +11,7 @@ import { violationOf } from '../../databases/failure-contract.ts'
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 
 async function migrated(handle: ParticipantHandle): Promise<ParticipantHandle> {
   const participant = await handle.connect()

@@ -18,7 +18,7 @@ import {
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp } from '../../index.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
 import { listen } from '../../std/diagnostics.ts'
 import { createRandom } from '../../std/random.ts'
 

@@ -10,9 +10,9 @@ import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { mysql } from '../../entries/mysql.ts'
 import { type PostgresOptions, postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { type AppOptions, accept, command, defineApp } from '../../index.ts'
-import { serverMissing, startPgbouncer } from '../../dev-servers/test-support/servers.ts'
-import { mysqld } from '../../dev-servers/mysql.ts'
+import { type AppOptions, accept, command, defineApp } from '../../entries/index.ts'
+import { serverMissing, startPgbouncer } from '../../../test/support/dev-servers/servers.ts'
+import { mysqld } from '../../tools/dev-servers/mysql.ts'
 
 type Engine = 'postgres' | 'mariadb'
 

@@ -10,10 +10,10 @@ import { afterTest, codeOf, collectEvents, nextEvent, startForTest, temporaryFol
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp } from '../../index.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
 
 const missing = serverMissing('postgres')
 const schema = 'create table if not exists account (name text primary key, balance bigint not null)'

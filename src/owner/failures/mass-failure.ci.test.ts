@@ -6,8 +6,8 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase } from '../../../test/support/tables.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 
 const input = z.object({ key: z.string(), id: z.int() })
 type Input = z.infer<typeof input>

@@ -4,9 +4,9 @@ import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { planRedrive } from '../../home/stored-commands.ts'
-import { type AnyCommand, accept, command, defineApp, followUp, table } from '../../index.ts'
-import { logEvents } from '../../observe/log.ts'
-import { createTestApp } from '../../testing/test-app.ts'
+import { type AnyCommand, accept, command, defineApp, followUp, table } from '../../entries/index.ts'
+import { logEvents } from '../../operate/observe/log.ts'
+import { createTestApp } from '../../tools/testing/test-app.ts'
 
 const db = sqlite('db', { schema: ['create table lot (id text primary key not null)'] })
 const lots = table<{ id: string }>(db, 'lot').key('id')

@@ -15,7 +15,7 @@ import {
 } from '../../../test/support/apps.ts'
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp } from '../../index.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
 
 /** Locks a SQLite file of the app, as another program would. Returns a function that releases the lock. */
 function lock(file: string): () => void {

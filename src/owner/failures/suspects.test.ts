@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { collectEvents, type Notes, type NotesOptions, createNotesApp, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { entryFor } from '../../../test/support/commands.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp } from '../../index.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
 import { SuspectGroups } from './suspects.ts'
 
 const killer = 13

@@ -1,6 +1,6 @@
 /** Tests that callers are served while a very large number of timers is due. */
 import { expect, test } from 'vitest'
-import { forHomes, minute, ScriptApp } from './test-support/script-app.ts'
+import { forHomes, minute, ScriptApp } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const perCommand = 20_000
 const timers = 60_000

@@ -8,7 +8,7 @@ import { sqliteQueue } from '../../entries/sqlite.ts'
 import type { DiagnosticEvents } from '../../std/diagnostics.ts'
 import { digestOf } from '../../std/hash.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
-import { day, forHomes, forms, hour, minute, ScriptApp, type Step, startTime } from './test-support/script-app.ts'
+import { day, forHomes, forms, hour, minute, ScriptApp, type Step, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 /** Holds the owner in a batch while `queue` runs, so that the commands that it sends share the next batch. */
 async function inOneBatch(script: ScriptApp, queue: () => Promise<unknown>[]): Promise<void> {

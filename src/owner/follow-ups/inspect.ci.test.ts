@@ -5,7 +5,7 @@ import { rangeRowsMax } from '../../home/follow-up-contract.ts'
 import { FollowUps as StoredFollowUps } from '../../home/sqlite/records/follow-ups.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Backlog } from '../backlog/backlog.ts'
-import { forHomes, type HomeKind, hour, ScriptApp } from './test-support/script-app.ts'
+import { forHomes, type HomeKind, hour, ScriptApp } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const version = { performOptions: { retryBaseMs: hour, retryMaxMs: hour } }
 

@@ -3,9 +3,9 @@ import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest } from '../../../test/support/apps.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp, followUp, giveUp, reject, retryLater } from '../../index.ts'
-import { createTestApp } from '../../testing/test-app.ts'
-import { day, minute, ScriptApp, startTime } from './test-support/script-app.ts'
+import { accept, command, defineApp, followUp, giveUp, reject, retryLater } from '../../entries/index.ts'
+import { createTestApp } from '../../tools/testing/test-app.ts'
+import { day, minute, ScriptApp, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const call = (tag: string) => ({ to: 'performing', tag, key: tag })
 

@@ -2,10 +2,10 @@
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { codeOf } from '../../../test/support/apps.ts'
-import { accept, command } from '../../index.ts'
+import { accept, command } from '../../entries/index.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { isBatchedWithTables } from '../batch/split-into-segments.ts'
-import { day, forHomes, hour, minute, ScriptApp, startTime } from './test-support/script-app.ts'
+import { day, forHomes, hour, minute, ScriptApp, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const charge = (script: ScriptApp, options: object = {}) =>
   script.submit({ tag: 'pay', send: [{ to: 'performing', tag: 'charge', ...options }] })

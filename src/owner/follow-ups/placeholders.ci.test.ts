@@ -3,8 +3,8 @@ import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { expect, test } from 'vitest'
 import { planRedrive } from '../../home/stored-commands.ts'
-import type { AnyCommand } from '../../index.ts'
-import { forHomes, type HomeKind, hour, ScriptApp, type Version } from './test-support/script-app.ts'
+import type { AnyCommand } from '../../entries/index.ts'
+import { forHomes, type HomeKind, hour, ScriptApp, type Version } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const version = { performOptions: { attempts: 2 } }
 const down = () => Promise.reject(new Error('down'))

@@ -2,8 +2,8 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { temporaryFolder } from '../../../test/support/apps.ts'
-import { accept, command, defineApp } from '../../index.ts'
-import { day, forHomes, hour, minute, ScriptApp, startTime } from './test-support/script-app.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
+import { day, forHomes, hour, minute, ScriptApp, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const hourly = { schedules: { tick: { cron: '0 * * * *' } } }
 

@@ -2,8 +2,8 @@
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, collectEvents } from '../../../test/support/apps.ts'
-import { type AcceptOptions, accept, command, defineApp, followUp } from '../../index.ts'
-import { createTestApp } from '../../testing/test-app.ts'
+import { type AcceptOptions, accept, command, defineApp, followUp } from '../../entries/index.ts'
+import { createTestApp } from '../../tools/testing/test-app.ts'
 
 const now = Date.UTC(2030, 0, 1)
 const input = z.object({ n: z.number() })

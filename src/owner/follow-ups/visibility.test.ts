@@ -3,7 +3,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { temporaryFolder } from '../../../test/support/apps.ts'
 import { RemoteDatabase } from '../../../test/support/server-homes.ts'
-import { accept, command, defineApp, followUp } from '../../index.ts'
+import { accept, command, defineApp, followUp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
 
 it('delays only the calls that the unfinished batch has sent', async () => {

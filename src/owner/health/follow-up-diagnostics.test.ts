@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, Gates } from '../../../test/support/apps.ts'
-import { accept, command, defineApp, followUp } from '../../index.ts'
-import { createTestApp } from '../../testing/test-app.ts'
-import { hour, minute, ScriptApp } from '../follow-ups/test-support/script-app.ts'
+import { accept, command, defineApp, followUp } from '../../entries/index.ts'
+import { createTestApp } from '../../tools/testing/test-app.ts'
+import { hour, minute, ScriptApp } from '../../../test/support/owner/follow-ups/script-app.ts'
 import { followUpProblems } from './follow-up-diagnostics.ts'
 
 test('the doctor and the metrics report late follow-ups, and the command that is at its concurrency limit', async () => {

@@ -7,8 +7,8 @@ import type { App } from '../../app/contract.ts'
 import { diagnose } from '../../link/app-health-diagnostics.ts'
 import type { Finding } from '../../link/doctor-report-contract.ts'
 import { forward } from '../../link/forward.ts'
-import { connectClient, countingApp, createDatabase, startApp } from '../../cluster/test-support/harness.ts'
-import { serverMissing, skipped } from '../../dev-servers/test-support/servers.ts'
+import { connectClient, countingApp, createDatabase, startApp } from '../../../test/support/cluster/harness.ts'
+import { serverMissing, skipped } from '../../../test/support/dev-servers/servers.ts'
 
 const missing = serverMissing('postgres')
 const add = (app: App) => sendCommand(app, 'counter.add', { id: 'hot' })

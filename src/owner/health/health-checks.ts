@@ -15,7 +15,7 @@ import type { FollowUpInspection } from '../follow-ups/inspect.ts'
 import type { CancelChecker } from '../follow-ups/missed-cancels.ts'
 import { followUpProblems } from './follow-up-diagnostics.ts'
 import { findLockHolders } from './database-probes.ts'
-import type { BlockedTopic } from '../../queue/outbox/relay.ts'
+import type { BlockedTopic } from '../../components/queue/outbox/relay.ts'
 import type { WriteHealth } from './write-health.ts'
 import {
   groupsOf,

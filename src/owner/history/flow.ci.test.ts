@@ -2,12 +2,12 @@
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { temporaryFolder } from '../../../test/support/apps.ts'
-import { accept, command, defineApp, followUp, reject } from '../../index.ts'
+import { accept, command, defineApp, followUp, reject } from '../../entries/index.ts'
 import type { Link } from '../../link/contract.ts'
 import type { Flow } from '../../link/flow-contract.ts'
 import { forward } from '../../link/forward.ts'
-import { accountIn, start } from '../../partitions/test-support/bank.ts'
-import { forHomes, hour, minute, ScriptApp, type Sent, startTime } from '../follow-ups/test-support/script-app.ts'
+import { accountIn, start } from '../../../test/support/partitions/bank.ts'
+import { forHomes, hour, minute, ScriptApp, type Sent, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 type Running = { readonly app: { readonly link: Link } }
 

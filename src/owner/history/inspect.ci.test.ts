@@ -1,12 +1,12 @@
 /** Tests what operators see of the latest commands, through the operations of a running app. */
 import { expect, it } from 'vitest'
 import { createNotesApp, sendCommand, startForTest } from '../../../test/support/apps.ts'
-import { connectClient, countingApp, createDatabase, nodes, startApp } from '../../cluster/test-support/harness.ts'
+import { connectClient, countingApp, createDatabase, nodes, startApp } from '../../../test/support/cluster/harness.ts'
 import { firstLocatedTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 import type { Operations } from '../../link/contract.ts'
 import type { CommandFilter, CommandSummary } from '../../link/history-contract.ts'
-import { codeOf } from '../../testing/assertions.ts'
-import { forHomes, hour, minute, ScriptApp, startTime } from '../follow-ups/test-support/script-app.ts'
+import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { forHomes, hour, minute, ScriptApp, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const polling = { timeout: 20_000, interval: 10 }
 const operationsOf = ({ app }: { readonly app: { readonly link: { readonly operations: Operations } } }) =>

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { StoredOutcome } from '../../home/contract.ts'
-import { entryOf, outcomeOf } from '../../home/test-support/harness.ts'
+import { entryOf, outcomeOf } from '../../../test/support/home/harness.ts'
 import type { Command } from '../command.ts'
 import { ActivitySamples } from './activity-samples.ts'
 import { RecentCommands } from './recent-commands.ts'

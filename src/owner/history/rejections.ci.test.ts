@@ -5,8 +5,8 @@ import { z } from 'zod'
 import { afterTest } from '../../../test/support/apps.ts'
 import { adminRoutes } from '../../edge/routes/admin.ts'
 import { forward } from '../../link/forward.ts'
-import { createMetrics } from '../../observe/metrics.ts'
-import { hour, ScriptApp } from '../follow-ups/test-support/script-app.ts'
+import { createMetrics } from '../../operate/observe/metrics.ts'
+import { hour, ScriptApp } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const operationsOf = ({ app }: ScriptApp) => forward(() => app.link).operations
 

@@ -4,7 +4,7 @@ import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step } from '../../../test/support/tables.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, type Decision, defineApp, query, table } from '../../index.ts'
+import { accept, command, type Decision, defineApp, query, table } from '../../entries/index.ts'
 
 /** The query reads the table `live`, and the command writes `origin`, or `live` if there is no such table. */
 async function start(engine: Engine, schema: string, { writes = undefined as string[] | undefined, ownHost = '', where = {} } = {}) {

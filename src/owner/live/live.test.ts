@@ -3,9 +3,9 @@ import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp, query, reject, table } from '../../index.ts'
+import { accept, command, defineApp, query, reject, table } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { startHall, testLiveQueries } from './test-support/conformance.ts'
+import { startHall, testLiveQueries } from '../../../test/support/owner/live/conformance.ts'
 
 testLiveQueries('sqlite')
 

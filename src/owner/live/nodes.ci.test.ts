@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
-import { accept, command, type DatabaseHandle, defineApp, query, table } from '../../index.ts'
+import { accept, command, type DatabaseHandle, defineApp, query, table } from '../../entries/index.ts'
 
 const schema = 'create table if not exists score (name text primary key, points integer not null)'
 

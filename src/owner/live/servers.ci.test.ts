@@ -1,4 +1,4 @@
-import { testLiveQueries } from './test-support/conformance.ts'
+import { testLiveQueries } from '../../../test/support/owner/live/conformance.ts'
 
 testLiveQueries('postgres')
 testLiveQueries('mariadb')

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { checkKey } from '../../cache/options.ts'
+import { checkKey } from '../../components/cache/options.ts'
 import { tagKeyPrefix } from '../../home/cluster-contract.ts'
 import { invalidationsIn } from '../../home/postgres/cluster-statements.ts'
 import { ChangeHistory } from './change-history.ts'

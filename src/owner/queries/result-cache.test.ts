@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
 import { afterTest, codeOf, Gates, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp, query } from '../../index.ts'
+import { accept, command, defineApp, query } from '../../entries/index.ts'
 
 const admin = { caller: { role: 'admin' } }
 

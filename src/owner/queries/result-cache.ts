@@ -2,9 +2,9 @@
  * Caches the results of an app's queries in this process. Each query has its own namespace, so two queries never share
  * a result or a load, whatever their keys. An invalidation names only a key, and applies to all queries.
  */
-import { type Cache, createCache } from '../../cache/cache.ts'
-import type { Namespace } from '../../cache/namespace.ts'
-import type { GetOptions } from '../../cache/options.ts'
+import { type Cache, createCache } from '../../components/cache/cache.ts'
+import type { Namespace } from '../../components/cache/namespace.ts'
+import type { GetOptions } from '../../components/cache/options.ts'
 import { detach } from '../../std/async/detach.ts'
 
 export class ResultCache {

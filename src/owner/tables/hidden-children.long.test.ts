@@ -8,9 +8,9 @@ import { Connection } from '../../connections/mysql/connection.ts'
 import { seesTriggersSql } from '../../connections/mysql/trigger-privilege.ts'
 import type { Row } from '../../databases/contract.ts'
 import { runQuery } from '../../databases/sql/table-schema.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
-import { accept, table } from '../../index.ts'
+import { accept, table } from '../../entries/index.ts'
 
 const ids = Array.from({ length: 64 }, (_, index) => index + 1)
 const tableSql = (name: string): string => `create table ${name} (id integer primary key, n integer unsigned, key (n));

@@ -6,10 +6,10 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
-import { onlyOn } from '../../dev-servers/mysql.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { onlyOn } from '../../tools/dev-servers/mysql.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import type { postgres } from '../../entries/postgres.ts'
-import { accept, command, defineApp, type Row, reject, table } from '../../index.ts'
+import { accept, command, defineApp, type Row, reject, table } from '../../entries/index.ts'
 
 /** Lets three commands insert a cart and a line each, and returns the numbers that the lines have got, less their carts' ids. */
 async function numbersOfLines(engine: Engine, schema: string, usesNextId = false): Promise<unknown[]> {

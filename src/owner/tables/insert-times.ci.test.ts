@@ -5,10 +5,10 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { asOwnRole, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { onlyOn, serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { onlyOn, serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { mysql } from '../../entries/mysql.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
-import { insertsOf, insertTimesOn, tiesSql } from './test-support/insert-time-conformance.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
+import { insertsOf, insertTimesOn, tiesSql } from '../../../test/support/owner/tables/insert-time-conformance.ts'
 
 for (const engine of ['postgres', 'mariadb'] as const) {
   const missing = serverMissing(engine)

@@ -5,10 +5,10 @@ import { openDatabase, startSteps } from '../../../test/support/tables.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { RisingTime } from '../../databases/sql/time-defaults.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
-import { table } from '../../index.ts'
+import { table } from '../../entries/index.ts'
 import { detach } from '../../std/async/detach.ts'
 import { InsertTimes } from './insert-times.ts'
-import { insertsOf, insertTimesOn, tiesSql } from './test-support/insert-time-conformance.ts'
+import { insertsOf, insertTimesOn, tiesSql } from '../../../test/support/owner/tables/insert-time-conformance.ts'
 
 insertTimesOn('sqlite')
 

@@ -4,9 +4,9 @@ import { describe, expect, it, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { newGid } from '../../databases/test-support/engines.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, type Row, table } from '../../index.ts'
+import { newGid } from '../../../test/support/databases/engines.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, type Row, table } from '../../entries/index.ts'
 import { RowCache } from './row-cache.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')

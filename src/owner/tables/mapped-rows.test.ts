@@ -4,7 +4,7 @@ import { afterTest, collectEvents } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, table } from '../../index.ts'
+import { accept, table } from '../../entries/index.ts'
 
 interface Lot {
   lotId: number

@@ -2,9 +2,17 @@
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { table } from '../../index.ts'
-import { autoIncrementSchema, declarationsOf, idsOf, keeps, nextIdOn, rejects, usesOfId } from './test-support/next-id-conformance.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { table } from '../../entries/index.ts'
+import {
+  autoIncrementSchema,
+  declarationsOf,
+  idsOf,
+  keeps,
+  nextIdOn,
+  rejects,
+  usesOfId,
+} from '../../../test/support/owner/tables/next-id-conformance.ts'
 
 const missing = serverMissing('mariadb')
 

@@ -6,8 +6,8 @@ import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { sqlite } from '../../entries/sqlite.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
-import { keeps, nextIdOn, rejects } from './test-support/next-id-conformance.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
+import { keeps, nextIdOn, rejects } from '../../../test/support/owner/tables/next-id-conformance.ts'
 
 nextIdOn('sqlite')
 

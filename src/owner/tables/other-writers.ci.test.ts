@@ -9,11 +9,11 @@ import type { Database, InternalSelectOptions } from '../../databases/contract.t
 import { tableCatalog } from '../../databases/postgres/catalog/declared-tables.ts'
 import { MysqlBranch } from '../../databases/mysql/branch.ts'
 import { PostgresBranch } from '../../databases/postgres/branch.ts'
-import { newGid } from '../../databases/test-support/engines.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { newGid } from '../../../test/support/databases/engines.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import type { mysql } from '../../entries/mysql.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, defineApp, reject, table } from '../../index.ts'
+import { accept, command, defineApp, reject, table } from '../../entries/index.ts'
 
 type Row = { id: string; n: number; tag: string }
 

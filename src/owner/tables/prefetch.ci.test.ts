@@ -4,8 +4,8 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
 import { PostgresConnection } from '../../connections/postgres/connection.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, command, defineApp, reject, table } from '../../index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, command, defineApp, reject, table } from '../../entries/index.ts'
 
 async function start(readsThird = false) {
   const { handle, runExternal } = await openDatabase(

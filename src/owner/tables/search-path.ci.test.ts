@@ -4,8 +4,8 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
 
 type Plan = { id: number; price: number }
 

@@ -2,9 +2,9 @@
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { accept, table } from '../../index.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { selectionsOn } from './test-support/selection-conformance.ts'
+import { accept, table } from '../../entries/index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { selectionsOn } from '../../../test/support/owner/tables/selection-conformance.ts'
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)

@@ -3,11 +3,11 @@ import { describe, expect, it, vi } from 'vitest'
 import { afterTest } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
-import { accept, table } from '../../index.ts'
+import { accept, table } from '../../entries/index.ts'
 import { CostAccounting } from '../costs/handler-time-accounting.ts'
 import { CachedTable } from './cached-table.ts'
-import { count, items, startItems } from './test-support/conformance.ts'
-import { selectionsOn } from './test-support/selection-conformance.ts'
+import { count, items, startItems } from '../../../test/support/owner/tables/conformance.ts'
+import { selectionsOn } from '../../../test/support/owner/tables/selection-conformance.ts'
 
 describe('on SQLite', () => selectionsOn('sqlite'))
 

@@ -6,11 +6,11 @@ import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { afterTest, collectEvents, nextEvent } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
-import { accept, table } from '../../index.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { count, type Item, items, startItems, tablesOn } from './test-support/conformance.ts'
-import { viewsOn } from './test-support/view-conformance.ts'
+import { accept, table } from '../../entries/index.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { count, type Item, items, startItems, tablesOn } from '../../../test/support/owner/tables/conformance.ts'
+import { viewsOn } from '../../../test/support/owner/tables/view-conformance.ts'
 
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)

@@ -5,9 +5,9 @@ import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { partitionOfValue } from '../../app/routing.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
-import { accept, command, defineApp, type Row, table } from '../../index.ts'
+import { accept, command, defineApp, type Row, table } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
 
 const missing = serverMissing('postgres')

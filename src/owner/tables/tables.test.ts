@@ -5,10 +5,10 @@ import { z } from 'zod'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
-import { accept, command, defineApp, table } from '../../index.ts'
+import { accept, command, defineApp, table } from '../../entries/index.ts'
 import { BatchHeartbeat } from '../batch/heartbeat.ts'
-import { count, type Item, items, startItems, tablesOn } from './test-support/conformance.ts'
-import { viewsOn } from './test-support/view-conformance.ts'
+import { count, type Item, items, startItems, tablesOn } from '../../../test/support/owner/tables/conformance.ts'
+import { viewsOn } from '../../../test/support/owner/tables/view-conformance.ts'
 
 describe('on SQLite', () => {
   tablesOn('sqlite')

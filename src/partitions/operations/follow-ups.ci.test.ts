@@ -2,9 +2,9 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { codeOf, temporaryFolder } from '../../../test/support/apps.ts'
-import { accept, command, defineApp, followUp } from '../../index.ts'
+import { accept, command, defineApp, followUp } from '../../entries/index.ts'
 import type { Operations } from '../../link/contract.ts'
-import { accountIn, start } from '../test-support/bank.ts'
+import { accountIn, start } from '../../../test/support/partitions/bank.ts'
 import { Owners } from './owners.ts'
 import { storedItemOperations } from './stored-items.ts'
 

@@ -11,7 +11,7 @@ import { copyFileSync, cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writ
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { type Server, startMariadb, startPostgres } from '../../../src/dev-servers/test-support/servers.ts'
+import { type Server, startMariadb, startPostgres } from '../../support/dev-servers/servers.ts'
 import { dumpOf, runSql } from '../dumps.ts'
 import { checkoutOf, epochTableOf, type Release, releases } from '../releases.ts'
 import { environmentOf, type Layout, layouts, type ServerPlace } from './layouts.ts'

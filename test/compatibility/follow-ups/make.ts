@@ -11,7 +11,7 @@ import { cpSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
-import { startPostgres } from '../../../src/dev-servers/test-support/servers.ts'
+import { startPostgres } from '../../support/dev-servers/servers.ts'
 import { dumpOf, runSql } from '../dumps.ts'
 import { checkoutOf, type Release, releasesSince } from '../releases.ts'
 import { dumpsOf, environmentOf, type Layout, layouts } from './layouts.ts'

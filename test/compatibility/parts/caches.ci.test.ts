@@ -1,11 +1,11 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { createCache } from '../../../src/cache/index.ts'
+import { createCache } from '../../../src/components/cache/index.ts'
 import { memcachedCache } from '../../../src/entries/memcached.ts'
 import { redisCache } from '../../../src/entries/redis.ts'
 import { Redis } from 'ioredis'
 import { expect, it, onTestFinished } from 'vitest'
-import { startMemcached, startRedis } from '../../../src/dev-servers/test-support/servers.ts'
+import { startMemcached, startRedis } from '../../support/dev-servers/servers.ts'
 import { releases } from '../releases.ts'
 import { closedAtEnd, describeOn, storedJson } from './stored.ts'
 

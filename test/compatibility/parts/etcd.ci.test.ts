@@ -1,7 +1,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { etcdDecisions, etcdLocks } from '../../../src/entries/etcd.ts'
-import { createLocks } from '../../../src/lock/index.ts'
-import { startEtcd } from '../../../src/dev-servers/test-support/servers.ts'
+import { createLocks } from '../../../src/components/lock/index.ts'
+import { startEtcd } from '../../support/dev-servers/servers.ts'
 import { deploymentOf, releasesSince } from '../releases.ts'
 import { closedAtEnd, describeOn, storedJson } from './stored.ts'
 

@@ -16,7 +16,7 @@ import {
   startPostgres,
   startRabbitmq,
   startRedis,
-} from '../../../src/dev-servers/test-support/servers.ts'
+} from '../../support/dev-servers/servers.ts'
 import { dumpOf, runSql } from '../dumps.ts'
 import { checkoutOf, deploymentOf, releases } from '../releases.ts'
 

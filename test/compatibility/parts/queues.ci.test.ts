@@ -2,15 +2,22 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import amqp from 'amqplib'
 import { mysql } from '../../../src/entries/mysql.ts'
 import { postgres, postgresQueue, postgresQueueSql } from '../../../src/entries/postgres.ts'
-import { createInbox, createQueue, type Delivery, type QueueEngine, startOutboxRelay, type Transact } from '../../../src/queue/index.ts'
+import {
+  createInbox,
+  createQueue,
+  type Delivery,
+  type QueueEngine,
+  startOutboxRelay,
+  type Transact,
+} from '../../../src/components/queue/index.ts'
 import { rabbitmqQueue } from '../../../src/entries/rabbitmq.ts'
 import { sqlite, sqliteQueue } from '../../../src/entries/sqlite.ts'
-import { createCoordinator } from '../../../src/transaction/index.ts'
+import { createCoordinator } from '../../../src/components/transaction/index.ts'
 import { describe, expect, it } from 'vitest'
 import { z } from 'zod'
-import { accept, command, defineApp } from '../../../src/index.ts'
+import { accept, command, defineApp } from '../../../src/entries/index.ts'
 import { afterTest, temporaryFolder } from '../../support/apps.ts'
-import { partitionOf } from '../../../src/queue/partition.ts'
+import { partitionOf } from '../../../src/components/queue/partition.ts'
 import { newDatabase, newVirtualHost } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
 import { type Release, releases, releasesSince, schemaOf } from '../releases.ts'

@@ -1,7 +1,14 @@
 import { mysql } from '../../../src/entries/mysql.ts'
 import { postgres } from '../../../src/entries/postgres.ts'
 import { sqlite, sqliteSagaLog } from '../../../src/entries/sqlite.ts'
-import { barrier, createOrchestrator, defineSaga, defineTcc, defineThreePhase, participantSagaLog } from '../../../src/transaction/index.ts'
+import {
+  barrier,
+  createOrchestrator,
+  defineSaga,
+  defineTcc,
+  defineThreePhase,
+  participantSagaLog,
+} from '../../../src/components/transaction/index.ts'
 import { expect, it } from 'vitest'
 import { z } from 'zod'
 import { type Release, releases } from '../releases.ts'

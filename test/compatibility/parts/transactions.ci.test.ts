@@ -1,7 +1,7 @@
 import { mysql } from '../../../src/entries/mysql.ts'
 import { postgres } from '../../../src/entries/postgres.ts'
 import { sqlite } from '../../../src/entries/sqlite.ts'
-import { createCoordinator } from '../../../src/transaction/index.ts'
+import { createCoordinator } from '../../../src/components/transaction/index.ts'
 import { describe, expect, it } from 'vitest'
 import type { Participant } from '../../../src/databases/participant-contract.ts'
 import { runSql } from '../dumps.ts'

@@ -7,7 +7,7 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { startMariadb, startPostgres } from '../../../src/dev-servers/test-support/servers.ts'
+import { startMariadb, startPostgres } from '../../support/dev-servers/servers.ts'
 import { checkoutOf, releases } from '../releases.ts'
 import { declarationsOf } from './declarations.ts'
 import { factsOf, factsText } from './facts.ts'

@@ -8,7 +8,7 @@ import {
   type PerformOptions,
   reject,
   table,
-} from '../../../dist/index.js'
+} from '../../../dist/entries/index.js'
 import { z } from 'zod'
 import { type AppExtension, failFirstAttempts } from '../app.ts'
 import { type CallKind, endsRejected, type Task } from './tasks.ts'

@@ -1,6 +1,6 @@
 /** The outside service that `perform` calls. It survives the crash of a node, and records every call. */
 import type { Definition } from '../../../dist/app/definition.js'
-import { giveUp, type PerformContext, retryLater } from '../../../dist/index.js'
+import { giveUp, type PerformContext, retryLater } from '../../../dist/entries/index.js'
 import type { PerformRunner } from '../../../dist/link/perform-contract.js'
 import { callPerform } from '../../../dist/owner/follow-ups/perform-call.js'
 import { entryOf } from '../../../dist/std/collections/entry-of.js'

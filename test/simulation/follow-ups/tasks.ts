@@ -2,7 +2,7 @@
  * The follow-up workload. A task is the input of one command. It says what that command sends and cancels, and how
  * often it fails. A caller sends a tree of tasks, so the rules know everything that must follow from each commit.
  */
-import type { RoutedCancel } from '../../../dist/index.js'
+import type { RoutedCancel } from '../../../dist/entries/index.js'
 import type { Random } from '../../../dist/std/random.js'
 import { failures, keys as counterKeys } from '../app.ts'
 

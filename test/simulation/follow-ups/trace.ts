@@ -3,7 +3,7 @@
  * to the table `effect`. At the end, the table shows which runs have committed, and the numbers give their order.
  */
 import type { DeadLetter } from '../../../dist/home/contract.js'
-import type { PerformError } from '../../../dist/index.js'
+import type { PerformError } from '../../../dist/entries/index.js'
 import type { Task } from './tasks.ts'
 
 export interface HandlerRun {

@@ -1,13 +1,13 @@
 /**
- * Simulates the SQL functions of src/queue/postgres/sql.ts, on tables that resemble the real queue tables. Each call
+ * Simulates the SQL functions of src/components/queue/postgres/sql.ts, on tables that resemble the real queue tables. Each call
  * that writes holds an exclusive lock on its topic until it commits.
  */
-import { queueStatements } from '../../../dist/queue/postgres/statements.js'
-import { leaseLostSqlState, queueChannel } from '../../../dist/queue/postgres/sql.js'
+import { queueStatements } from '../../../dist/components/queue/postgres/statements.js'
+import { leaseLostSqlState, queueChannel } from '../../../dist/components/queue/postgres/sql.js'
 import { lastVersion } from '../../../dist/connections/migration-steps.js'
 import { sharedLocationSql } from '../../../dist/connections/postgres/queue-and-lock-schema.js'
-import { queueTables, sharedQueueTables } from '../../../dist/queue/postgres/sql.js'
-import { allPartitions } from '../../../dist/queue/partition.js'
+import { queueTables, sharedQueueTables } from '../../../dist/components/queue/postgres/sql.js'
+import { allPartitions } from '../../../dist/components/queue/partition.js'
 import { world } from '../world.ts'
 import type { Result, Session, Values, Wait } from './contract.ts'
 import { nonBlocking, register, rowsOf } from './statement.ts'
@@ -363,7 +363,7 @@ const countMembers = (session: Session, topic: unknown, group: unknown): number 
   session.all('queue_member').filter((row) => row['topic'] === Number(topic) && row['name'] === group && Number(row['ends']) > nowMs())
     .length
 
-/** One request to a polling statement of src/queue/postgres/polling-sql.ts. */
+/** One request to a polling statement of src/components/queue/postgres/polling-sql.ts. */
 type PollRequest = Record<'ord' | 'topic' | 'partition' | 'epoch' | 'ttl' | 'taken' | 'within', number> & { readonly name: string }
 const pollRequestsOf = ([json]: Values): PollRequest[] =>
   (JSON.parse(String(json)) as PollRequest[]).map((each, n) => ({ ...each, ord: n + 1 }))

@@ -12,7 +12,7 @@ const text = 'text'
 const int = 'int'
 
 /**
- * The tables that src/transaction creates, plus `effect`, which records the operations that the services execute.
+ * The tables that src/components/transaction creates, plus `effect`, which records the operations that the services execute.
  * `effect` has no key, so that an operation that ran twice is visible.
  */
 export const sagaSchema = {
@@ -118,7 +118,7 @@ const remove: Parser = (sql, { schema }) => {
 }
 
 /**
- * The following code simulates the SQL templates of src/transaction/orchestrator/sql-saga-log.ts. Each template is
+ * The following code simulates the SQL templates of src/components/transaction/orchestrator/sql-saga-log.ts. Each template is
  * matched with its whitespace collapsed to one line.
  */
 const running = (session: Session): Row[] => session.all('saga_run').filter(({ status }) => status === 'running')

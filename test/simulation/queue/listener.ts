@@ -1,5 +1,5 @@
 /** A simulated program that consumes the app's events through `headrace/queue`. */
-import { createQueue } from '../../../dist/queue/index.js'
+import { createQueue } from '../../../dist/components/queue/index.js'
 import type { Rule } from '../rules/rule.ts'
 import type { Process, World } from '../world.ts'
 import { type CountedEvent, eventTopic, openEngine } from './queues.ts'

@@ -1,5 +1,5 @@
 /** The queues of the simulated app. One queue delivers commands to the app, and the other receives the events that the commands emit. */
-import type { AppDefinition } from '../../../dist/index.js'
+import type { AppDefinition } from '../../../dist/entries/index.js'
 import { postgresQueue } from '../../../dist/entries/postgres.js'
 
 /** The queue-related options of the app's definition. */

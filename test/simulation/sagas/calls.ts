@@ -1,5 +1,5 @@
 /** Simulates calls to the services of sagas and TCC transactions. As on a real network, a call can be lost, delayed or duplicated. */
-import { type CallReply, StepRefused } from '../../../dist/transaction/index.js'
+import { type CallReply, StepRefused } from '../../../dist/components/transaction/index.js'
 import { network } from '../net/network.ts'
 import type { Program } from '../programs.ts'
 import { currentProcess, world } from '../world.ts'

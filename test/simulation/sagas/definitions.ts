@@ -1,5 +1,5 @@
 /** Defines a saga and a TCC transaction that each use three services. The input of a run can name one service that will refuse its call. */
-import { defineSaga, defineTcc } from '../../../dist/transaction/index.js'
+import { defineSaga, defineTcc } from '../../../dist/components/transaction/index.js'
 import { z } from 'zod'
 import { callService, type Service, type Step } from './calls.ts'
 

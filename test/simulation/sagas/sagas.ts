@@ -1,6 +1,6 @@
 /** Runs sagas and TCC transactions alongside the simulated app. Two coordinators share one saga log, and call the simulated services. */
 import { postgres } from '../../../dist/entries/postgres.js'
-import { createOrchestrator, type Orchestrator, participantSagaLog } from '../../../dist/transaction/index.js'
+import { createOrchestrator, type Orchestrator, participantSagaLog } from '../../../dist/components/transaction/index.js'
 import { sagaSchema } from '../postgres/saga-statements.ts'
 import { Postgres } from '../postgres/server.ts'
 import { type Component, Program } from '../programs.ts'

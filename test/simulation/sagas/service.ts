@@ -1,7 +1,7 @@
 /** A simulated service with its own database. It detects duplicate calls with the barrier of `headrace/transaction`. */
-import type { Database } from '../../../dist/index.js'
+import type { Database } from '../../../dist/entries/index.js'
 import { postgres } from '../../../dist/entries/postgres.js'
-import { branchCall, type CallReply, receiveCall, StepRefused } from '../../../dist/transaction/index.js'
+import { branchCall, type CallReply, receiveCall, StepRefused } from '../../../dist/components/transaction/index.js'
 import { Program } from '../programs.ts'
 import type { Process, World } from '../world.ts'
 import type { Call, Service } from './calls.ts'

@@ -1,5 +1,5 @@
 /** Simulates programs that publish commands to the app's queue instead of sending them over HTTP. */
-import { createQueue, type Queue } from '../../../dist/queue/index.js'
+import { createQueue, type Queue } from '../../../dist/components/queue/index.js'
 import { commandTopic, openEngine } from '../queue/queues.ts'
 import type { Command } from '../rules/rule.ts'
 import type { Action, Caller } from './caller.ts'

@@ -3,7 +3,7 @@
  * its name excludes, in commit 2721a7ba. After a change of workload.ts, pin seeds that still fail on that commit.
  */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../../src/dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../support/dev-servers/servers.ts'
 import { skipSuffix } from '../../crash/disk.ts'
 import { startRace } from './race.ts'
 

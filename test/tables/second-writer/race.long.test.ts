@@ -5,8 +5,8 @@
  *   HEADRACE_SEED=7 HEADRACE_SEEDS=1 npm test -- second-writer/race.long -t postgres    repeats one seed
  */
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../../src/dev-servers/test-support/servers.ts'
-import { testSeed } from '../../../src/testing/random-seed.ts'
+import { serverMissing } from '../../support/dev-servers/servers.ts'
+import { testSeed } from '../../../src/deprecated/testing/random-seed.ts'
 import { skipSuffix } from '../../crash/disk.ts'
 import { startRace } from './race.ts'
 

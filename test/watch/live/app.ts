@@ -1,7 +1,7 @@
 /** The app of the property test. It has a command for each form, with and without `writes`, and runs each program live and uncached. */
 import { z } from 'zod'
 import type { Database, Row, SqlValue } from '../../../src/databases/contract.ts'
-import { type AnyCommand, accept, command, defineApp, query, reject, table } from '../../../src/index.ts'
+import { type AnyCommand, accept, command, defineApp, query, reject, table } from '../../../src/entries/index.ts'
 import { startForTest, temporaryFolder } from '../../support/apps.ts'
 import { type Engine, openDatabase } from '../../support/tables.ts'
 import { type Call, derived, type Handles, interpret, Seen, type Value } from '../../tables/interpreter.ts'

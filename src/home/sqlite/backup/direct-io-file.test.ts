@@ -3,7 +3,7 @@ import fs, { openSync, readFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { newFolder } from '../test-support/homes.ts'
+import { newFolder } from '../../../../test/support/home/sqlite/homes.ts'
 import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
 
 test('a write fails when the file system stops accepting bytes', () => {

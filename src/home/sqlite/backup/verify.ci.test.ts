@@ -8,7 +8,7 @@ import { DatabaseSync } from '@photostructure/sqlite'
 import { describe, expect, test } from 'vitest'
 import { verifyCopies, fullCheckRowsMax } from './verify.ts'
 import { withChecksum } from '../records/checksum.ts'
-import { newFolder } from '../test-support/homes.ts'
+import { newFolder } from '../../../../test/support/home/sqlite/homes.ts'
 
 function homeWith(rows: number, change = ''): string {
   const path = join(newFolder(), 'home.sqlite')

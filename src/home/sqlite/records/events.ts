@@ -1,5 +1,5 @@
 /** Stores the events that commands have emitted, in commit order, until their queue has accepted them. */
-import type { DeadItem } from '../../../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../../../components/queue/outbox/feed-contract.ts'
 import type { QueuedEvent, SetAsideEvent, StoredEvent } from '../../contract.ts'
 import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../../dead-events.ts'
 import { withChecksum, parseChecked } from './checksum.ts'

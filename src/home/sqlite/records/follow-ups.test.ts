@@ -1,7 +1,7 @@
 /** Tests that a home in a SQLite file never uses a damaged follow-up, or a damaged state of the schedules. */
 import { expect, test } from 'vitest'
-import { changesOf, firstPage, followUpOf } from '../../test-support/harness.ts'
-import { newFolder, openOn, tamper } from '../test-support/homes.ts'
+import { changesOf, firstPage, followUpOf } from '../../../../test/support/home/harness.ts'
+import { newFolder, openOn, tamper } from '../../../../test/support/home/sqlite/homes.ts'
 
 test.for([
   ['a changed input', `update headrace_follow_up set body = replace(body, ':1}', ':7}')`, 'due', /follow-up 1 has a wrong checksum/],

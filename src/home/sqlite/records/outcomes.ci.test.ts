@@ -3,11 +3,11 @@ import { crc32 } from 'node:zlib'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { expect, onTestFinished, test } from 'vitest'
 import { hash53 } from '../../../std/hash.ts'
-import { commitOf, deadLetterOf, entryOf, fill, outcomeOf, collidingIds } from '../../test-support/harness.ts'
+import { commitOf, deadLetterOf, entryOf, fill, outcomeOf, collidingIds } from '../../../../test/support/home/harness.ts'
 import { copyApp } from '../backup/backup.ts'
 import { checkIntegrity } from '../integrity-check.ts'
 import { AppFile } from '../file.ts'
-import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../test-support/homes.ts'
+import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../../../../test/support/home/sqlite/homes.ts'
 import { Outcomes } from './outcomes.ts'
 
 const one = ['left']

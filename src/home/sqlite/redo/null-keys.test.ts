@@ -8,9 +8,9 @@ import { describe, expect, onTestFinished, test } from 'vitest'
 import type { Database } from '../../../databases/contract.ts'
 import { sqlite } from '../../../databases/sqlite/database.ts'
 import type { Home } from '../../contract.ts'
-import { recordOf } from '../../test-support/harness.ts'
+import { recordOf } from '../../../../test/support/home/harness.ts'
 import { AppFile } from '../file.ts'
-import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../test-support/homes.ts'
+import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../../../../test/support/home/sqlite/homes.ts'
 import { NullKeyGuard } from './null-keys.ts'
 
 const names = ['left', 'right'] as const

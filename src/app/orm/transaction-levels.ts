@@ -1,0 +1,49 @@
+/**
+ * Tracks which transactions of an ORM are open on a database object. They form a chain: the top level is the handler or
+ * the query itself, and each level has at most one inner transaction.
+ */
+import type { ReadDatabase } from '../../databases/contract.ts'
+import { ormTopLevels } from '../../databases/orm-contract.ts'
+import { deferred } from '../../std/async/deferred.ts'
+
+export class Level {
+  readonly depth: number
+  inner: Level | null = null
+  isOpen = true
+  readonly #outer: Level | null
+  readonly #end = deferred<void>()
+
+  constructor(outer: Level | null) {
+    this.#outer = outer
+    this.depth = outer === null ? 0 : outer.depth + 1
+  }
+
+  get ended(): Promise<void> {
+    return this.#end.promise
+  }
+
+  openInner(): Level {
+    this.inner = new Level(this)
+    return this.inner
+  }
+
+  /** Ends this transaction and the transactions inside it, as the release of its savepoint does. */
+  close(): void {
+    if (!this.isOpen) return
+    if (this.#outer !== null) this.#outer.inner = null
+    const levels: Level[] = [this]
+    for (const level of levels) {
+      if (level.inner !== null) levels.push(level.inner)
+      level.inner = null
+      level.isOpen = false
+      level.#end.resolve()
+    }
+  }
+}
+
+/** Returns the top level of a database object, which all ORM clients on that object share. */
+export function topLevelOf(database: ReadDatabase): Level {
+  const level = (ormTopLevels.get(database) as Level | undefined) ?? new Level(null)
+  ormTopLevels.set(database, level)
+  return level
+}

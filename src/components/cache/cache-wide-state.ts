@@ -1,0 +1,89 @@
+/** The state that all namespaces of one cache share: the capacity of the in-process tier (L1), the limits, the clock and the statistics. */
+import type { CacheBus } from './contract.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { Lifetime } from '../../std/async/lifetime.ts'
+import { Deadlines } from './loading/deadlines.ts'
+import type { Entry } from './l1/entry.ts'
+import { CoarseClock } from './l1/coarse-clock.ts'
+import { HotKeys } from './hot-keys.ts'
+import { type CacheOptions, type Limits, resolveLimits } from './options.ts'
+import { S3Fifo } from './l1/s3-fifo.ts'
+import { newStats } from './stats.ts'
+
+export class CacheCore {
+  readonly name: string
+  readonly limits: Limits
+  readonly stats = newStats()
+  readonly now: () => number
+  /** The clock for cache hits. It is cheaper than `now`, but accurate only to one turn of the event loop. */
+  readonly coarseNow: () => number
+  readonly random: () => number
+  readonly l1: boolean
+  readonly bus: CacheBus | null
+  /** True if the in-process tier (L1) may be used only while the invalidation bus is connected. */
+  readonly bypass: boolean
+  readonly pool: S3Fifo<Entry>
+  readonly hotKeys: HotKeys | null
+  readonly deadlines = new Deadlines()
+  readonly lifetime = new Lifetime(() => this.closedError())
+
+  constructor(options: CacheOptions) {
+    this.limits = resolveLimits(options)
+    this.name = options.name ?? 'cache'
+    this.l1 = options.l1 ?? true
+    this.bus = options.bus ?? null
+    this.bypass = this.bus !== null && options.whenBusLost === 'bypass'
+    this.now = options.now ?? (() => performance.now())
+    const coarseClock = new CoarseClock(this.now)
+    // If the user supplied a clock, every hit reads that clock directly, without caching the time.
+    this.coarseNow = options.now !== undefined ? this.now : () => coarseClock.now()
+    this.random = options.random ?? Math.random
+    this.hotKeys = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
+    this.pool = new S3Fifo({ bytesMax: this.limits.bytesMax, entriesMax: this.limits.entriesMax }, (entry) => {
+      this.stats.evictions++
+      entry.index.delete(entry.key)
+    })
+  }
+
+  closedError(): HeadraceError {
+    return new HeadraceError('cache-closed', `The cache '${this.name}' is closed.`)
+  }
+
+  /** Returns true if the invalidation bus currently guarantees that this process has missed no message. */
+  isBusConnected(): boolean {
+    return this.bus !== null && performance.now() < this.bus.trustedUntil()
+  }
+
+  /**
+   * Returns true if this process may currently rely on its local cache state: the L1 entries, the in-flight loads, and
+   * each namespace's era, a token that `clear()` changes (see `l2/namespace-eras.ts`).
+   */
+  isTrusted(): boolean {
+    return !this.bypass || this.isBusConnected()
+  }
+
+  /**
+   * Returns an error if the cache is closed, or if a new load would exceed `loadsMax` or a new waiting get would exceed
+   * `waitersMax`. Otherwise returns null.
+   */
+  admit(startsLoad: boolean): HeadraceError | null {
+    if (this.lifetime.isClosed) return this.closedError()
+    const { waitersMax } = this.limits
+    const refusal = startsLoad ? this.admitLoad() : null
+    if (refusal !== null) return refusal
+    if (this.stats.waiting >= waitersMax)
+      return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${waitersMax} gets waiting for loads (waitersMax).`, {
+        retryAfterMs: 1_000,
+      })
+    return null
+  }
+
+  /** Returns a 'cache-busy' error if a new load would exceed `loadsMax`. Otherwise returns null. */
+  admitLoad(): HeadraceError | null {
+    const { loadsMax } = this.limits
+    if (this.stats.loading < loadsMax) return null
+    return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${loadsMax} loads in progress (loadsMax).`, {
+      retryAfterMs: 1_000,
+    })
+  }
+}

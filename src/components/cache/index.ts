@@ -1,0 +1,16 @@
+/**
+ * `headrace/cache`: a cache with up to three tiers. It never serves a value below its key's version floor, the lowest
+ * version that is still valid.
+ */
+export { type Cache, createCache } from './cache.ts'
+export type { HotKey } from './hot-keys.ts'
+export { type Cached, cached, type Load, type LoadContext, type LoadMany, type LoadManyContext } from './loading/load-context.ts'
+export type { Namespace } from './namespace.ts'
+export type { About, CacheOptions, GetOptions, NamespaceOptions, SetOptions } from './options.ts'
+export { json, type Serializer } from './l2/codec.ts'
+export type { CacheStats } from './stats.ts'
+export type { WarmOptions, WarmProgress, WarmReport } from './warm-up.ts'
+
+export { type CachePlan, type CachePrediction, predictCache, type Workload } from '../../deprecated/cache/hit-ratio-model.ts'
+export { type CacheRun, type CacheRunPrediction, type DrawnKey, predictCacheRun } from '../../deprecated/cache/load-test-prediction.ts'
+export { type Versioned, versioned } from '../../deprecated/cache/versioned-value.ts'

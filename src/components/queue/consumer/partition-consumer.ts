@@ -1,0 +1,428 @@
+/**
+ * Consumes one partition under one lease: fetches messages, passes them to the handler, and then acknowledges them,
+ * retries them or moves them to the dead letters.
+ *
+ * - Messages with the same key are handled one at a time, in order. A failed message keeps its position and is retried
+ *   after a delay, and only its key is blocked.
+ * - Messages without a key never wait for other messages. If such a message fails, it is returned to the engine, and
+ *   any free consumer retries it after the delay.
+ * - Handled messages are acknowledged as soon as the previous acknowledgement has completed.
+ * - Every attempt except the first is recorded before the handler runs. For the first attempt, the engine knows that it
+ *   delivered the message. So a message that crashes its process uses up its attempts like any other failing message.
+ * - An attempt does not count if the inbox's database was unavailable.
+ * - After its last attempt, a message is durably moved to the dead letters (`#deadLetter`), and the next message of its
+ *   key is handled.
+ * - After the lease is lost, no handler is started and no message is acknowledged. Running handlers get `leaseTtlMs` to
+ *   finish, and then the partition continues without them.
+ *
+ *   States: running → stopped (handlers finish, and the lease is released)
+ *                   → lost (the handlers' signals are aborted)
+ */
+import { deferred } from '../../../std/async/deferred.ts'
+import { detach } from '../../../std/async/detach.ts'
+import { type DiagnosticEvents, publish } from '../../../std/diagnostics.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { Lifetime } from '../../../std/async/lifetime.ts'
+import { isThenable } from '../../../std/async/thenable.ts'
+import { type DeathReason, type QueueMessage, sharedPartition, type Tries } from '../contract.ts'
+import { backoffMs } from '../../../std/async/backoff.ts'
+import { isInstance } from '../../../std/errors/thrown-values.ts'
+import type { Startable, StartResult } from './dispatcher.ts'
+import { outageErrors, deathReasonOf, Unprocessable } from './handler-failure.ts'
+import { HandlerDelivery, HandlerCall } from './handler-call.ts'
+import { Handover } from './partition-handover.ts'
+import { Prefetcher } from './prefetcher.ts'
+import { isFenced, type LeaseRenewal, startLeaseRenewal } from './lease-renewal.ts'
+import { type LaneItem, laneItemOf, itemsOf, KeyLanes, type LaneBatch, attemptCountsOf } from './per-key-queues.ts'
+import { LeaseCalls } from './retrying-lease-client.ts'
+import type { PartitionConsumerOptions } from './partition-options.ts'
+import { statusWriterFor } from '../status/status-writer.ts'
+
+const partitionLostError = (): HeadraceError =>
+  new HeadraceError('lease-lost', 'The partition of this message was lost: another consumer has it.')
+
+export class PartitionConsumer implements Startable {
+  readonly #options: PartitionConsumerOptions
+  readonly #lanes = new KeyLanes()
+  readonly #prefetcher: Prefetcher
+  /** A cancellation scope that ends when the consumer stops fetching messages and starting handlers for this partition. */
+  readonly #fetchLifetime = new Lifetime()
+  /** This `Lifetime` object is closed when the consumer loses its lease on the partition. */
+  readonly #leaseLifetime = new Lifetime(partitionLostError)
+  readonly #running = new Map<Promise<void>, readonly LaneBatch[]>()
+  readonly #calls: LeaseCalls
+  readonly #renewal: LeaseRenewal
+  /** The number of attempts that failed because the inbox's database was unavailable, since the last successfully handled message. */
+  #outageAttempts = 0
+  readonly #handover = new Handover({
+    runningCalls: () => [...this.#running.keys()],
+    hasReady: () => this.#lanes.hasReady,
+    isBusy: () => this.#options.dispatcher.isBusy,
+    resume: () => this.#options.dispatcher.markReady(this),
+    stop: () => this.stop(),
+  })
+
+  constructor(options: PartitionConsumerOptions) {
+    this.#options = options
+    const { lease, limits, prefetch, dispatcher, random, onError } = options
+    const stop = this.#fetchLifetime.signal
+    const onLost = (): void => this.#markLost()
+    this.#calls = new LeaseCalls({ lease, limits, random, stop, lost: this.#leaseLifetime.signal, onLost, onError })
+    this.#prefetcher = new Prefetcher({ lease, limits, prefetch, dispatcher, lanes: this.#lanes, calls: this.#calls, stop })
+    this.#renewal = startLeaseRenewal(lease, limits.leaseTtlMs, onLost, () => dispatcher.markReady(this))
+    lease.lost.addEventListener('abort', onLost)
+    if (lease.lost.aborted) onLost()
+  }
+
+  get partition(): number {
+    return this.#options.lease.partition
+  }
+
+  get isLost(): boolean {
+    return this.#leaseLifetime.isClosed
+  }
+
+  /** If the consumer holds too many partitions, it first releases the partitions for which this number is highest. */
+  get releasePriority(): number {
+    if (this.isStopped || this.#handover.isDraining) return 1
+    return this.#handover.isPostponed ? -1 : 0
+  }
+
+  get state(): {
+    readonly partition: number
+    readonly epoch: number
+    readonly held: number
+    readonly parked: number
+    readonly prefetch: number
+  } {
+    const { lease } = this.#options
+    return {
+      partition: lease.partition,
+      epoch: lease.epoch,
+      held: this.#lanes.held,
+      parked: this.#lanes.parked,
+      prefetch: this.#prefetcher.tuner.size,
+    }
+  }
+
+  /**
+   * Consumes the partition, and resolves after the lease has been released. A lost lease is also released, because it
+   * may still block other consumers.
+   */
+  async run(): Promise<void> {
+    this.#publishEvent('leased', 0, null)
+    try {
+      await this.#prefetcher.run((messages) => this.#admit(messages))
+      await this.#drain()
+      await this.#calls.settled()
+      await this.#options.lease.release().catch(() => {})
+    } finally {
+      this.#renewal.stop()
+    }
+  }
+
+  /** Resolves when all of this partition's handlers have finished. Call this only after the partition has stopped. */
+  async waitForHandlers(): Promise<void> {
+    await Promise.all(this.#running.keys())
+  }
+
+  /** Stops fetching messages and starting handlers. `run` then resolves after the partition has drained. */
+  stop(): void {
+    this.#fetchLifetime.end()
+  }
+
+  /** Stops the partition, and aborts the signals of its running handlers. */
+  abandon(): void {
+    this.stop()
+    this.#markLost()
+  }
+
+  /**
+   * Updates prefetching, and the handover of this partition to another consumer. It is called periodically with the
+   * number of consumers in the group, and with the partitions that exceed this consumer's share.
+   */
+  review(consumers: number, excess: readonly number[], now: number): void {
+    this.#prefetcher.review(consumers, now)
+    this.#handover.review(excess.includes(this.partition), now)
+    if (excess.length === 0) this.#handover.resetBackoff()
+  }
+
+  /** Aborts the pending fetch. It is called when the consumer is paused. */
+  interruptFetch(): void {
+    this.#prefetcher.interrupt()
+  }
+
+  /** Continues fetching after the consumer was paused. */
+  resumeFetching(): void {
+    this.#prefetcher.refill()
+  }
+
+  start(): StartResult {
+    if (this.isStopped || this.#handover.isDraining || !this.#renewal.isConfirmedHeld) return 'nothing'
+    const ready = this.#lanes.take(this.#options.limits.batch)
+    if (ready.length === 0) return this.#prefetcher.reserve(this.#startReserved) ? 'running' : 'nothing'
+    this.#prefetcher.markServed()
+    const taken = this.#options.stragglers.isEmpty ? ready : ready.filter((each) => !this.#parkIfBehindStraggler(each))
+    const running = taken.length === 0 ? null : this.#handle(taken)
+    if (running === null) {
+      this.#prefetcher.refill()
+      return 'ended'
+    }
+    const call = running.finally(() => {
+      this.#running.delete(call)
+      if (this.#handover.isDraining && this.#running.size === 0) this.stop()
+      this.#options.dispatcher.releaseSlot()
+      this.#prefetcher.refill()
+    })
+    this.#running.set(call, taken)
+    return 'running'
+  }
+
+  /** Starts a handler in the concurrency slot that was reserved during a fetch, or releases the slot if no handler can start. */
+  readonly #startReserved = (): void => {
+    const { dispatcher } = this.#options
+    if (dispatcher.paused || !this.#lanes.hasReady || this.start() !== 'running') dispatcher.releaseSlot()
+    dispatcher.markReady(this)
+  }
+
+  get #isShared(): boolean {
+    return this.#options.lease.partition === sharedPartition
+  }
+
+  /** True if no more messages are fetched from this partition. */
+  get isStopped(): boolean {
+    return this.#fetchLifetime.isClosed
+  }
+
+  /**
+   * Waits for the running message handlers. If the partition's lease is lost, the wait is limited to `leaseTtlMs`, the
+   * same time after which the lease of a dead consumer expires.
+   */
+  async #drain(): Promise<void> {
+    const { limits, engineLifetime, stragglers } = this.#options
+    const drained = deferred<void>()
+    detach(this.waitForHandlers().finally(drained.resolve))
+    let cancel = (): void => {}
+    const unregister = this.#leaseLifetime.onClose(() => {
+      cancel = engineLifetime.after(limits.leaseTtlMs, 'idle', drained.resolve)
+    })
+    await drained.promise
+    unregister()
+    cancel()
+    for (const [call, taken] of this.#running) stragglers.add(call, taken)
+  }
+
+  #parkIfBehindStraggler(taken: LaneBatch): boolean {
+    const waits = this.#options.stragglers.deferIfRunning(taken, () => this.#resume(taken))
+    if (waits) this.#lanes.park(taken)
+    return waits
+  }
+
+  #admit(messages: readonly QueueMessage[]): void {
+    const { topic, lease, limits } = this.#options
+    const writerOptions = { ...limits, topic, group: lease.group, renewal: this.#renewal }
+    for (const message of messages) this.#lanes.push(laneItemOf(message, statusWriterFor(writerOptions, message)))
+    this.#options.dispatcher.markReady(this)
+  }
+
+  /**
+   * Handles the given messages. Returns null if the handling finished synchronously, so that a synchronous handler does
+   * not cost a promise.
+   */
+  #handle(taken: readonly LaneBatch[]): Promise<void> | null {
+    const items = itemsOf(taken)
+    const [first] = items as [LaneItem]
+    if (first.malformed !== null) return this.#deadLetter(taken, { code: 'message-malformed', message: first.malformed, attempts: 0 })
+    if (first.interrupted || first.crashes > 1) return this.#handleAfterCrash(taken as [LaneBatch], first)
+    return this.#callHandler(taken, items)
+  }
+
+  #callHandler(taken: readonly LaneBatch[], items: readonly LaneItem[]): Promise<void> | null {
+    const { limits, topic, lease, handler, engineLifetime } = this.#options
+    const call = new HandlerCall(limits.handlerTimeoutMs, this.#leaseLifetime.signal, engineLifetime)
+    let returned: unknown
+    let running: Promise<unknown> | null
+    try {
+      returned = handler(items.map((item) => new HandlerDelivery(topic.name, lease, item, call)))
+      // Convert the result to a promise exactly once, because a lazy database query runs again each time that its `then` is called.
+      running = isThenable(returned) ? Promise.resolve(returned) : null
+    } catch (error) {
+      return this.#onFailed(call, taken, items, error)
+    }
+    if (running === null) return this.#onHandled(call, taken, items, returned)
+    return call.withTimeout(running).then(
+      (result) => this.#onHandled(call, taken, items, result) ?? undefined,
+      (error: unknown) => this.#onFailed(call, taken, items, error),
+    )
+  }
+
+  /** Handles a message that a consumer held when its process died. The message may have caused that crash. */
+  async #handleAfterCrash(taken: readonly [LaneBatch], item: LaneItem): Promise<void> {
+    const { limits, dispatcher } = this.#options
+    const [laneBatch] = taken
+    const counts = attemptCountsOf(item)
+    // This message is known to cause the crashes only if the process also crashed while the message was retried alone, as a
+    // suspect. In earlier crashes, the message may only have been waiting, or running concurrently with the real cause.
+    if (item.interrupted && item.crashes > 1 && counts.attempts > limits.retries) {
+      const message = `The process of its handler died ${counts.crashes} times.`
+      return this.#deadLetter(taken, { code: 'handler-died', message, attempts: counts.attempts })
+    }
+    const isSuspect = counts.crashes > 1
+    if (isSuspect && !dispatcher.admitSuspect(() => this.#resume(laneBatch))) return this.#lanes.park(laneBatch)
+    try {
+      if (item.interrupted && !(await this.#calls.retry(async () => this.#recordAttempts(laneBatch, item, counts)))) return
+      if (!this.isStopped) await this.#callHandler(taken, [item])
+      // The next suspect may crash the process. That crash would also count against this message while it is unacknowledged.
+      if (isSuspect) await this.#calls.flush()
+    } finally {
+      if (isSuspect) dispatcher.releaseSuspect()
+    }
+  }
+
+  /**
+   * Completes messages whose handler has succeeded. Returns a promise for storing their results, or null if none of the
+   * messages is tracked.
+   */
+  #onHandled(call: HandlerCall, taken: readonly LaneBatch[], items: readonly LaneItem[], result: unknown): Promise<void> | null {
+    call.end()
+    this.#outageAttempts = 0
+    this.#options.counts.handled += items.length
+    this.#publishEvent('handled', items.length, null, items[0]?.message.publishedAt)
+    if (items.some(({ statusWriter }) => statusWriter !== null)) return this.#reportResult(taken, items, result)
+    this.#finish(taken)
+    return null
+  }
+
+  async #reportResult(taken: readonly LaneBatch[], items: readonly LaneItem[], result: unknown): Promise<void> {
+    // If the handler processes several messages per call, its return value is not stored as the result of any of these messages.
+    const messageResult = this.#options.limits.batch === 1 ? result : undefined
+    const reportDone = (): Promise<unknown> =>
+      Promise.all(items.map(async ({ statusWriter, crashes }) => statusWriter?.writeDone(messageResult, crashes > 0)))
+    if (await this.#calls.retry(reportDone)) this.#finish(taken)
+  }
+
+  async #onFailed(call: HandlerCall, taken: readonly LaneBatch[], items: readonly LaneItem[], error: unknown): Promise<void> {
+    call.end()
+    const { limits, counts, random, lease } = this.#options
+    if (this.isLost) return
+    if (isFenced(error, lease.epoch)) {
+      this.#markLost()
+      // Report the error, because a database whose epoch stays ahead of the queue's epoch would refuse every future lease as well.
+      return this.#options.onError(error)
+    }
+    // The queue is closing, so this failure does not count against the message. The message returns to the engine when the lease
+    // is released, and the other handlers may finish.
+    if (this.isStopped && HeadraceError.is(error) && error.code === 'queue-closed') return items[0]?.statusWriter?.settled()
+    if (HeadraceError.is(error) && outageErrors.has(error)) return this.#waitForDatabase(taken, error)
+    const [first] = items as [LaneItem]
+    if (items.length > 1) {
+      // It is unknown which message made the batch fail, so retry each message alone.
+      for (const item of items) item.isIsolated = true
+      for (const each of taken) this.#lanes.putBack(each)
+      this.#options.dispatcher.markReady(this)
+      return
+    }
+    first.attempts += 1
+    const [laneBatch] = taken as [LaneBatch]
+    if (isInstance(error, Unprocessable) || first.attempts > limits.retries)
+      return this.#deadLetter(taken, deathReasonOf(error, first.attempts))
+    counts.retried += 1
+    this.#publishEvent('retried', 1, deathReasonOf(error, first.attempts).code)
+    const pauseMs = backoffMs(first.attempts - 1, limits.retryBaseMs, limits.retryMaxMs, random)
+    await first.statusWriter?.settled()
+    if (this.#isShared) {
+      if (await this.#calls.retry(() => lease.putBack(first.message, first, Math.ceil(pauseMs)))) this.#removeFromLanes(taken)
+      return
+    }
+    // Do not wait here until the failed attempt is recorded. Only the next attempt of this message has to wait for that.
+    const recorded = this.#calls.record(first)
+    this.#lanes.park(laneBatch)
+    this.#fetchLifetime.after(pauseMs, 'busy', () => recorded.then((isRecorded) => isRecorded && this.#resume(laneBatch)))
+  }
+
+  /**
+   * Backs off while the database of the consumer's inbox (its table of processed message ids) is unavailable, and then
+   * retries the messages. The handler's concurrency slot stays occupied during the backoff. Otherwise, the whole
+   * backlog would be attempted against the unavailable database.
+   */
+  async #waitForDatabase(taken: readonly LaneBatch[], error: HeadraceError): Promise<void> {
+    if (this.#outageAttempts === 0) this.#options.onError(error)
+    if (!this.isStopped) await this.#calls.backOff(this.#outageAttempts++)
+    for (const each of taken) this.#lanes.putBack(each)
+    // Return the messages that have waited too long for a handler to the engine now. The periodic check for such messages
+    // (`review`) would never find them waiting, because their next attempt would start immediately.
+    if (!this.isStopped) this.#prefetcher.putBackOverdue()
+    this.#options.dispatcher.markReady(this)
+  }
+
+  /**
+   * Records the attempt counts of a message in the engine. Returns false if the engine had to requeue the message to do
+   * so, in which case the message will be redelivered.
+   */
+  async #recordAttempts(taken: LaneBatch, item: LaneItem, counts: Tries): Promise<boolean> {
+    const isRetained = await this.#options.lease.record([{ message: item.message, ...counts }])
+    Object.assign(item, counts, { interrupted: false })
+    if (!isRetained) this.#removeFromLanes([taken])
+    return isRetained
+  }
+
+  #resume(taken: LaneBatch): void {
+    this.#lanes.resume(taken)
+    this.#prefetcher.refill()
+    this.#options.dispatcher.markReady(this)
+  }
+
+  async #deadLetter(taken: readonly LaneBatch[], reason: DeathReason): Promise<void> {
+    const { lease, counts } = this.#options
+    const [{ items }] = taken as [LaneBatch]
+    const [{ message, statusWriter }] = items as [LaneItem]
+    if (statusWriter !== null && !(await this.#calls.retry(() => statusWriter.writeDead(reason)))) return
+    if (!(await this.#calls.retry(() => lease.bury(message, reason)))) return
+    counts.dead += 1
+    this.#publishEvent('dead', 1, reason.code)
+    this.#removeFromLanes(taken)
+  }
+
+  #finish(taken: readonly LaneBatch[]): void {
+    if (this.isLost) return
+    this.#calls.acknowledge(taken.flatMap(({ items }) => items.map(({ message }) => message)))
+    this.#removeFromLanes(taken)
+  }
+
+  /** Removes finished messages from memory, so that the next messages with the same keys can be handled. */
+  #removeFromLanes(taken: readonly LaneBatch[]): void {
+    const count = taken.reduce((sum, { items }) => sum + items.length, 0)
+    for (const each of taken) this.#lanes.finish(each)
+    this.#prefetcher.tuner.recordHandled(count, performance.now())
+    if (this.#lanes.hasReady) this.#options.dispatcher.markReady(this)
+  }
+
+  #publishEvent(
+    event: DiagnosticEvents['headrace:queue']['event'],
+    messages: number,
+    code: string | null,
+    publishedAt: number | null = null,
+  ): void {
+    const { topic, lease } = this.#options
+    publish('headrace:queue', () => ({
+      topic: topic.name,
+      group: lease.group,
+      partition: lease.partition,
+      event,
+      messages,
+      waitMs: publishedAt === null ? null : Math.max(0, Date.now() - publishedAt),
+      code,
+    }))
+  }
+
+  #markLost(): void {
+    if (this.isLost) return
+    if (!this.isStopped) {
+      this.#options.counts.lost += 1
+      this.#publishEvent('lost', 0, null)
+    }
+    this.#renewal.stop()
+    this.#fetchLifetime.end()
+    this.#leaseLifetime.end()
+  }
+}

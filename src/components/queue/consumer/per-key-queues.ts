@@ -1,0 +1,183 @@
+/**
+ * Holds a partition's messages that are waiting for the handler, in one queue per key. Such a queue is called a *lane*.
+ * The messages of a lane are handled in order, and different lanes are handled concurrently. Each message without a key
+ * gets a separate lane.
+ *
+ * The states of a lane are ready → running → ready …, or running → waiting → ready if its first message failed. A
+ * waiting lane does not block other lanes. The messages in waiting lanes are *parked*, and are counted separately.
+ *
+ * A key that has failed is *suspect* until one of its messages succeeds on the first attempt. The messages of a suspect
+ * key are passed to the handler alone, so that they cannot fail a batch with other keys.
+ */
+import type { QueueMessage, Tries } from '../contract.ts'
+import { Deque } from '../../../std/collections/deque.ts'
+import { parseMessageBody } from '../message.ts'
+import type { StatusWriter } from '../status/status-writer.ts'
+
+export interface LaneItem {
+  readonly message: QueueMessage
+  readonly value: unknown
+  /** The reason why the message is malformed and cannot be handled, or null if the message is valid. */
+  readonly malformed: string | null
+  /** The number of attempts that failed, or during which the process died. */
+  attempts: number
+  /** The number of attempts to handle the message during which the consumer's process died. */
+  crashes: number
+  /** True if the process may have died during the last attempt. That crash must be recorded before the next attempt begins. */
+  interrupted: boolean
+  /**
+   * True if the handler failed on a group of messages that included this message. All further attempts pass this
+   * message to the handler alone.
+   */
+  isIsolated: boolean
+  /** Writes the status of the message. Null if the message is not tracked. */
+  readonly statusWriter: StatusWriter | null
+}
+
+export function laneItemOf(message: QueueMessage, statusWriter: StatusWriter | null): LaneItem {
+  const parsed = parseMessageBody(message)
+  const { attempts, crashes, interrupted } = message
+  const [value, malformed] = 'value' in parsed ? [parsed.value, null] : [undefined, parsed.malformed]
+  return { message, value, malformed, attempts, crashes, interrupted, isIsolated: false, statusWriter }
+}
+
+/** Returns the attempt and crash counts of a message, including an interrupted attempt that is not recorded yet. */
+export function attemptCountsOf({ attempts, crashes, interrupted }: LaneItem): Tries {
+  const died = interrupted ? 1 : 0
+  return { attempts: attempts + died, crashes: crashes + died }
+}
+
+interface Lane {
+  readonly key: string
+  readonly items: Deque<LaneItem>
+  state: 'ready' | 'running' | 'waiting'
+}
+
+/** The messages of one key that are passed to one handler call. */
+export interface LaneBatch {
+  readonly lane: Lane
+  readonly items: LaneItem[]
+}
+
+export function itemsOf(taken: readonly LaneBatch[]): readonly LaneItem[] {
+  const [first] = taken
+  return taken.length === 1 && first !== undefined ? first.items : taken.flatMap(({ items }) => items)
+}
+
+/** Returns true if the message must be passed to the handler alone rather than in a batch. */
+const mustRunAlone = ({ isIsolated, interrupted, attempts, crashes, malformed }: LaneItem): boolean =>
+  isIsolated || interrupted || attempts > 0 || crashes > 0 || malformed !== null
+
+/**
+ * The maximum number of message keys that are remembered as having failed. The messages of such a key are passed to the
+ * handler one at a time. Above this limit, the oldest key is forgotten, and may then fail one more batch of messages.
+ */
+const suspectsMax = 10_000
+
+export class KeyLanes {
+  readonly #lanes = new Map<string, Lane>()
+  readonly #ready = new Deque<Lane>()
+  readonly #suspectKeys = new Set<string>()
+  #held = 0
+  #parked = 0
+  #bodyCharacters = 0
+
+  /** The number of messages that are waiting for the handler or being handled, excluding those that wait for a retry of their key. */
+  get held(): number {
+    return this.#held - this.#parked
+  }
+
+  get parked(): number {
+    return this.#parked
+  }
+
+  /** The total length of the bodies of all messages in memory, in characters. */
+  get bodyCharacters(): number {
+    return this.#bodyCharacters
+  }
+
+  get hasReady(): boolean {
+    return this.#ready.length > 0
+  }
+
+  push(item: LaneItem): void {
+    const { partition, position } = item.message
+    const key = partition < 0 ? `${partition} ${position}` : item.message.key
+    this.#held += 1
+    this.#bodyCharacters += item.message.body.length
+    const existing = this.#lanes.get(key)
+    if (existing === undefined) {
+      const lane: Lane = { key, items: new Deque(), state: 'ready' }
+      lane.items.push(item)
+      this.#lanes.set(key, lane)
+      this.#ready.push(lane)
+      return
+    }
+    existing.items.push(item)
+    if (existing.state === 'waiting') this.#parked += 1
+  }
+
+  /** Takes up to `max` messages for one handler call. The messages may have several keys, and the messages of each key are in order. */
+  take(max: number): LaneBatch[] {
+    const taken: LaneBatch[] = []
+    for (let count = 0; count < max;) {
+      const first = this.#ready.peek()
+      const head = first?.items.peek()
+      if (first === undefined || head === undefined) break
+      const runsAlone = mustRunAlone(head) || this.#suspectKeys.has(first.key)
+      if (runsAlone && count > 0) break
+      const lane = this.#ready.shift() as Lane
+      lane.state = 'running'
+      const items: LaneItem[] = []
+      for (let item = lane.items.peek(); item !== undefined && count < max; item = lane.items.peek()) {
+        if (count > 0 && mustRunAlone(item)) break
+        items.push(item)
+        lane.items.shift()
+        count += 1
+        if (runsAlone) break
+      }
+      taken.push({ lane, items })
+      if (runsAlone) break
+    }
+    return taken
+  }
+
+  /** Removes finished messages from their key's in-memory queue (its lane). Returns true if that queue has more messages. */
+  finish({ lane, items }: LaneBatch): boolean {
+    this.#held -= items.length
+    for (const { message } of items) this.#bodyCharacters -= message.body.length
+    if (this.#suspectKeys.size > 0 && items.every(({ attempts, malformed }) => attempts === 0 && malformed === null))
+      this.#suspectKeys.delete(lane.key)
+    if (lane.items.length === 0) {
+      this.#lanes.delete(lane.key)
+      return false
+    }
+    this.#markReady(lane)
+    return true
+  }
+
+  /** Returns the messages to the front of their key's in-memory queue, and makes that queue ready for the handler immediately. */
+  putBack({ lane, items }: LaneBatch): void {
+    for (const item of items.reverse()) lane.items.unshift(item)
+    this.#markReady(lane)
+  }
+
+  /** Returns the messages to the front of their key's in-memory queue, and blocks that queue until `resume` is called. */
+  park({ lane, items }: LaneBatch): void {
+    this.#suspectKeys.add(lane.key)
+    if (this.#suspectKeys.size > suspectsMax) this.#suspectKeys.delete(this.#suspectKeys.values().next().value as string)
+    for (const item of items.reverse()) lane.items.unshift(item)
+    lane.state = 'waiting'
+    this.#parked += lane.items.length
+  }
+
+  resume({ lane }: LaneBatch): void {
+    this.#parked -= lane.items.length
+    this.#markReady(lane)
+  }
+
+  #markReady(lane: Lane): void {
+    lane.state = 'ready'
+    this.#ready.push(lane)
+  }
+}

@@ -1,0 +1,246 @@
+/**
+ * Fetches the messages of one partition from the engine until the consumer stops. It fetches as many messages as fit
+ * into the in-memory prefetch buffer.
+ *
+ * - If slow keys fill the buffer while handler slots are free, the buffer is enlarged, because messages with other keys
+ *   may be queued behind the slow keys.
+ * - If messages without a key find no free handler, they are returned to the engine for other consumers. The prefetcher
+ *   then switches to *on-demand mode*, in which it fetches only after it has reserved a handler slot.
+ * - Messages without a key are also returned when the engine does not allow them to be held any longer.
+ */
+import { detach } from '../../../std/async/detach.ts'
+import { Wakeup } from '../../../std/async/wakeup.ts'
+import { type QueueLease, type QueueMessage, sharedPartition } from '../contract.ts'
+import type { Dispatcher } from './dispatcher.ts'
+import { type LaneItem, type KeyLanes, type LaneBatch, attemptCountsOf } from './per-key-queues.ts'
+import type { LeaseCalls } from './retrying-lease-client.ts'
+import type { ConsumerLimits } from '../options.ts'
+import { PrefetchTuner } from './prefetch-tuner.ts'
+
+export interface PrefetcherOptions {
+  readonly lease: QueueLease
+  readonly limits: ConsumerLimits
+  /** The number of messages to hold in memory. If undefined, the number is tuned automatically from measurements. */
+  readonly prefetch: number | undefined
+  readonly dispatcher: Dispatcher
+  readonly lanes: KeyLanes
+  readonly calls: LeaseCalls
+  readonly stop: AbortSignal
+}
+
+/**
+ * The longest time that one fetch waits for messages before it is repeated, in milliseconds, and the maximum number of
+ * messages per fetch.
+ */
+const takeWaitMs = 5_000
+const takeMessagesMax = 5_000
+/**
+ * How long a fetch waits for messages while the partition is idle, in milliseconds. Idle means that the previous fetch
+ * was empty and no messages are in memory. The wait is long because every fetch puts load on the engine, and a new
+ * fetch would only request the same number of messages again.
+ */
+const idleWaitMs = 3_600_000
+/**
+ * How long the consumer may make no progress before the prefetcher reacts, in milliseconds. Messages without a key that
+ * wait this long for a handler are returned to the engine. A prefetch buffer that stays full for this long may be
+ * enlarged.
+ */
+const stallMs = 500
+/**
+ * In on-demand mode, a message is fetched only when a handler can start. If a handler becomes free again within this
+ * many milliseconds after such a fetch, the consumer returns to prefetching.
+ */
+const quickHandlerMs = 100
+
+export class Prefetcher {
+  readonly tuner: PrefetchTuner
+  readonly #options: PrefetcherOptions
+  readonly #isShared: boolean
+  readonly #prefetchMin: number
+  readonly #wakeup = new Wakeup()
+  /** The time at which the fetch loop began to wait for buffer space, or null while it is not waiting. */
+  #waitingSince: number | null = null
+  /** Aborts the fetch that is currently waiting for messages. */
+  #takeController = new AbortController()
+  /**
+   * The enlarged size of the prefetch buffer, in messages. It applies if keys with slow handlers require a larger
+   * buffer than the automatically tuned size.
+   */
+  #widenedSize = 0
+  /** The time at which messages were first seen waiting for a handler. It is reset to null whenever a handler starts. */
+  #unservedSince: number | null = null
+  /**
+   * The time at which the prefetcher began to wait for a free handler slot. Set only in on-demand mode, in which it
+   * fetches only after reserving a slot. Null during normal prefetching.
+   */
+  #onDemandSince: number | null = null
+  /** Releases the handler slot that is reserved for the next fetch. Null if no slot is reserved. */
+  #releaseReservation: (() => void) | null = null
+
+  constructor(options: PrefetcherOptions) {
+    const { lease, limits, prefetch } = options
+    this.#options = options
+    this.#isShared = lease.partition === sharedPartition
+    // Other consumers cannot handle messages that this consumer has prefetched. So for messages without a key, the minimum
+    // prefetch is only the number of messages that can be handled immediately.
+    const factor = this.#isShared ? 1 : 2
+    this.#prefetchMin = Math.min(limits.prefetchMax, Math.max(limits.concurrency, limits.batch) * factor)
+    this.tuner = new PrefetchTuner({ min: this.#prefetchMin, max: limits.prefetchMax }, prefetch, performance.now())
+    options.stop.addEventListener('abort', () => this.#takeController.abort(null))
+  }
+
+  async run(admit: (messages: readonly QueueMessage[]) => void): Promise<void> {
+    const { lease, limits, dispatcher, lanes, calls, stop } = this.#options
+    let wasFull = false
+    let isIdle = false
+    for (let failures = 0; !stop.aborted;) {
+      const isReserved = this.#releaseReservation !== null
+      const capacity = isReserved ? limits.batch : this.#capacity
+      if (capacity <= 0 || lanes.parked >= limits.parkedMax || dispatcher.paused) {
+        this.#waitingSince = performance.now()
+        this.#endReservation(false)
+        await this.#wakeup.wait({ signal: stop })
+        this.#waitingSince = null
+        continue
+      }
+      const start = performance.now()
+      try {
+        const longPollMs: number = isIdle ? idleWaitMs : takeWaitMs
+        const waitMs = isReserved ? 0 : longPollMs
+        const messages = await lease.take({
+          messagesMax: capacity,
+          bytesMax: limits.prefetchBytesMax,
+          waitMs,
+          signal: this.#takeController.signal,
+        })
+        // Record how long the fetch took, and whether the handlers ran out of messages during it. Do so only if the previous
+        // fetch returned as many messages as it requested. Otherwise this fetch may have waited for new messages to be published,
+        // which would distort both measurements.
+        if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, lanes.held === 0)
+        wasFull = messages.length === capacity && !isReserved
+        isIdle = messages.length === 0 && lanes.held === 0
+        failures = 0
+        if (messages.length > 0) admit(messages)
+        if (isReserved) this.#endReservation(messages.length > 0)
+      } catch (error) {
+        this.#endReservation(false)
+        if (calls.handleError(error) && !stop.aborted) await calls.backOff(failures++)
+      }
+    }
+    this.#endReservation(false)
+  }
+
+  /** Aborts the fetch that is currently waiting for messages. */
+  interrupt(): void {
+    if (this.#options.stop.aborted) return
+    this.#takeController.abort(null)
+    this.#takeController = new AbortController()
+  }
+
+  /**
+   * If necessary, enlarges the prefetch buffer, or gives prefetched messages back to the queue engine because no
+   * handler is free for them. It is called periodically with the number of consumers in the group.
+   */
+  review(consumers: number, now: number): void {
+    if (this.#options.stop.aborted) return
+    if (!this.#isShared) return this.#widen(now)
+    if (consumers > 1) this.#putBackStalled(now)
+    this.putBackOverdue()
+  }
+
+  putBackOverdue(): void {
+    const { overdue = 0 } = this.#options.lease
+    if (overdue > 0) this.#putBackWaiting(({ message }) => message.position <= overdue)
+  }
+
+  /** Records that the handling of a message has started. It is called for every message. */
+  markServed(): void {
+    this.#unservedSince = null
+  }
+
+  /**
+   * Called when the consumer has capacity for another handler call and no message is ready. Returns true if that
+   * capacity must stay reserved for the next fetch, because messages are fetched on demand instead of prefetched. In
+   * that case, `release` is called after the fetch.
+   */
+  reserve(release: () => void): boolean {
+    if (this.#onDemandSince === null || this.#releaseReservation !== null) return false
+    if (performance.now() - this.#onDemandSince < quickHandlerMs) this.#onDemandSince = null
+    else this.#releaseReservation = release
+    this.#wakeup.wake()
+    return this.#releaseReservation !== null
+  }
+
+  /**
+   * Wakes the fetch loop if it is waiting for buffer space or for the consumer to resume, provided that there is space
+   * now. It is called for every message.
+   */
+  refill(): void {
+    if (this.#waitingSince !== null && this.#capacity > 0) this.#wakeup.wake()
+  }
+
+  #endReservation(hasFound: boolean): void {
+    const release = this.#releaseReservation
+    if (release === null) return
+    this.#releaseReservation = null
+    this.#onDemandSince = hasFound ? performance.now() : null
+    release()
+    this.refill()
+  }
+
+  #widen(now: number): void {
+    const { lanes, limits, prefetch, dispatcher } = this.#options
+    if (lanes.held <= this.tuner.size / 2) this.#widenedSize = 0
+    if (prefetch !== undefined || lanes.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
+    // A fetch starts only when half of the prefetch buffer is free, so the buffer's size must be at least twice the number of
+    // buffered messages. Enlarge the buffer to four times that number.
+    this.#widenedSize = Math.min(limits.prefetchMax, lanes.held * 4)
+    this.refill()
+  }
+
+  #putBackStalled(now: number): void {
+    const { lanes, dispatcher } = this.#options
+    this.#unservedSince = lanes.hasReady && dispatcher.isBusy ? (this.#unservedSince ?? now) : null
+    if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
+    this.#onDemandSince = this.#unservedSince
+    this.interrupt()
+    // Keep a message instead of returning it to the queue if both are true: a process crash interrupted its last attempt, and an
+    // earlier crash is already recorded for it. Returning it would record a second crash without running the handler. A third
+    // crash could then turn the message into a dead letter.
+    this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
+  }
+
+  #putBackWaiting(shouldPutBack: (item: LaneItem) => boolean): void {
+    const { lanes, calls } = this.#options
+    const waiting: LaneBatch[] = []
+    while (lanes.hasReady) waiting.push(...lanes.take(1))
+    for (const taken of waiting) {
+      if (taken.items.every(shouldPutBack)) detach(calls.track(this.#putBack(taken)))
+      else lanes.putBack(taken)
+    }
+  }
+
+  async #putBack(taken: LaneBatch): Promise<void> {
+    const { lease, lanes, calls } = this.#options
+    const [item] = taken.items as [LaneItem]
+    await calls.retry(() => lease.putBack(item.message, attemptCountsOf(item), 0))
+    lanes.finish(taken)
+    this.refill()
+  }
+
+  /**
+   * The number of messages to fetch now. It is 0 until half of the buffer is free, because many small fetches cost the
+   * engine more than a few large fetches.
+   *
+   * For messages without a key, the buffer holds only as many waiting messages as the handlers finish during one fetch.
+   * With slow handlers, no messages wait, and a single free handler slot justifies a fetch.
+   */
+  get #capacity(): number {
+    const { lanes, limits } = this.#options
+    if (this.#onDemandSince !== null) return 0
+    const size = Math.max(this.tuner.size, lanes.bodyCharacters < limits.prefetchBytesMax ? this.#widenedSize : 0)
+    const capacity = Math.min(size - lanes.held, takeMessagesMax)
+    const worthTaking = this.#isShared ? Math.max(1, (size - this.#prefetchMin) / 2) : size / 2
+    return capacity >= Math.min(worthTaking, takeMessagesMax) ? capacity : 0
+  }
+}

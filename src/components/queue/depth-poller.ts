@@ -1,0 +1,21 @@
+/**
+ * Queries the depths of topics for metrics scrapes. Each topic is queried separately, so that a slow or failing topic
+ * does not hide the results of the other topics.
+ */
+import { Semaphore } from '../../std/async/semaphore.ts'
+import type { GroupCounts } from './contract.ts'
+
+/** The maximum number of topics that are queried concurrently, so that monitoring does not use up all connections to the engine. */
+const concurrencyMax = 4
+
+export class DepthPoller {
+  readonly #polls = new Map<string, Promise<readonly GroupCounts[]>>()
+  readonly #semaphore = new Semaphore(concurrencyMax)
+
+  /** Queries the counts of a topic. Scrapes that arrive while a query for that topic is still pending share its result. */
+  poll(topic: string, count: () => Promise<readonly GroupCounts[]>): Promise<readonly GroupCounts[]> {
+    const pending = this.#polls.get(topic) ?? this.#semaphore.use(count).finally(() => this.#polls.delete(topic))
+    this.#polls.set(topic, pending)
+    return pending
+  }
+}

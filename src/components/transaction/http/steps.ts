@@ -1,0 +1,121 @@
+/**
+ * Wraps HTTP services as steps of a saga, and as participants of TCC and three-phase commit. The HTTP client does not
+ * retry these calls. The orchestrator retries them, so that each attempt is recorded in the run's journal.
+ *
+ * A 4xx response (except 408, 425 and 429) is a permanent refusal, and means that the service has changed nothing.
+ * After any other failure, the call may have taken effect.
+ */
+import type { StandardSchemaV1 } from '@standard-schema/spec'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import type { Optional } from '../../../std/options/optional-members-type.ts'
+import type { CallLimits } from '../orchestrator/call-retry-limits.ts'
+import { checkKeys } from '../orchestrator/definition.ts'
+import { StepRefused } from '../orchestrator/journal.ts'
+import type { CallContext } from '../orchestrator/run-executor.ts'
+import type { FinalStep, Step, StepContext, UndoContext } from '../saga/saga.ts'
+import type { TccFinishContext, TccParticipant, TccTryContext } from '../tcc/tcc.ts'
+import type { HttpClient, HttpRequest } from './client.ts'
+import { reasonInJson, withReason } from './service-reason.ts'
+
+type RequestBuilder<Context> = (context: Context) => HttpRequest
+
+export interface HttpStepOptions<Input, Results, Result> extends Optional<CallLimits> {
+  readonly do: RequestBuilder<StepContext<Input, Results>>
+  readonly undo: RequestBuilder<UndoContext<Input, Results, Result>>
+  readonly undoLimits?: Optional<CallLimits> | undefined
+  readonly final?: false | undefined
+  /** A Standard Schema that the response body must match. Default: any body is accepted. */
+  readonly result?: StandardSchemaV1<unknown, Result> | undefined
+}
+
+export interface HttpFinalStepOptions<Input, Results, Result> extends Optional<CallLimits> {
+  readonly final: true
+  readonly do: RequestBuilder<StepContext<Input, Results>>
+  readonly result?: StandardSchemaV1<unknown, Result> | undefined
+}
+
+/**
+ * Creates a saga step that calls an HTTP service. Example: `saga.step('wallet', httpStep(http, { do: ({ input }) => ({
+ * url, body }), undo }))`.
+ */
+export function httpStep<Input, Results, Result = unknown>(
+  client: HttpClient,
+  options: HttpStepOptions<Input, Results, Result>,
+): Step<Input, Results, Result>
+export function httpStep<Input, Results, Result = unknown>(
+  client: HttpClient,
+  options: HttpFinalStepOptions<Input, Results, Result>,
+): FinalStep<Input, Results, Result>
+export function httpStep<Input, Results, Result>(
+  client: HttpClient,
+  options: HttpStepOptions<Input, Results, Result> | HttpFinalStepOptions<Input, Results, Result>,
+): Step<Input, Results, Result> | FinalStep<Input, Results, Result> {
+  const { do: build, result, ...limits } = options
+  const doStep = async (context: StepContext<Input, Results>): Promise<Result> =>
+    validateResult(result, await send(client, context, build(context), true), context)
+  if (limits.final === true) return { ...limits, do: doStep }
+  const { undo, ...rest } = limits
+  return { ...rest, do: doStep, undo: (context) => send(client, context, undo(context), false) }
+}
+
+export interface HttpParticipantOptions<Input, Result> {
+  readonly try: RequestBuilder<TccTryContext<Input>>
+  readonly confirm: RequestBuilder<TccFinishContext<Input, Result>>
+  readonly cancel: RequestBuilder<TccFinishContext<Input, Result | undefined>>
+  readonly tryLimits?: Optional<CallLimits> | undefined
+  readonly finishLimits?: Optional<CallLimits> | undefined
+  readonly result?: StandardSchemaV1<unknown, Result> | undefined
+}
+
+/**
+ * Creates a TCC participant that calls an HTTP service. Example: `tcc.participant('wallet', httpParticipant(http, {
+ * try, confirm, cancel }))`.
+ */
+export function httpParticipant<Input, Result = unknown>(
+  client: HttpClient,
+  options: HttpParticipantOptions<Input, Result>,
+): TccParticipant<Input, Result> {
+  checkKeys('httpParticipant', options, ['try', 'confirm', 'cancel', 'tryLimits', 'finishLimits', 'result'])
+  const { try: buildTry, confirm, cancel, result, ...limits } = options
+  return {
+    ...limits,
+    try: async (context) => validateResult(result, await send(client, context, buildTry(context), true), context),
+    confirm: (context) => send(client, context, confirm(context), false),
+    cancel: (context) => send(client, context, cancel(context), false),
+  }
+}
+
+/**
+ * Sends one attempt of a call. If `mayRefuse` is true, a refusal by the service is thrown as `StepRefused`. Otherwise
+ * the operation must not be refused, and a refusal is a failure that is not retried.
+ */
+async function send(client: HttpClient, context: CallContext, request: HttpRequest, mayRefuse: boolean): Promise<unknown> {
+  const { gid, branch, operation, attempt, idempotencyKey, signal } = context
+  try {
+    const { body } = await client.call({ ...request, gid, branch, operation, attempt, idempotencyKey, signal, retriesMax: 0 })
+    return body
+  } catch (error) {
+    if (!mayRefuse || !HeadraceError.is(error) || error.code !== 'service-refused') throw error
+    throw new StepRefused(refusalCode(error), error.message)
+  }
+}
+
+function refusalCode({ details }: HeadraceError): string {
+  const code = details?.['code']
+  return typeof code === 'string' && /^[a-z0-9][a-z0-9-]{0,63}$/.test(code) ? code : `http-${String(details?.['status'])}`
+}
+
+async function validateResult<Result>(
+  schema: StandardSchemaV1<unknown, Result> | undefined,
+  body: unknown,
+  { branch }: CallContext,
+): Promise<Result> {
+  if (schema === undefined) return body as Result
+  const result = await schema['~standard'].validate(body)
+  if (result.issues === undefined) return result.value
+  const issue = result.issues[0]?.message ?? 'no reason given'
+  throw new HeadraceError(
+    'service-answer',
+    withReason(`The response from '${branch}' does not match its schema (${issue})`, reasonInJson(body)),
+  )
+}

@@ -1,0 +1,6 @@
+import { describe, it } from 'vitest'
+import { sagaLogConformance } from '../../../../deprecated/testing/saga-log-conformance.ts'
+import { MemorySagaStore, memorySagaLog } from './memory.ts'
+
+const store = new MemorySagaStore()
+sagaLogConformance({ describe, it }, 'memory', { open: async () => memorySagaLog({ store }) })

@@ -1,0 +1,24 @@
+/** Assertions that the released conformance suites share with Headrace's own tests. They need no test runner. */
+import assert from 'node:assert/strict'
+import { pause } from '../../std/async/backoff.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
+
+/** How long a test waits for an expected event, in milliseconds. This limit only ends a failing test. */
+export const waitMs = 60_000
+
+/** Polls `condition` until it is true. After `waitMs`, fails with a message that includes `what`. */
+export async function until(what: string, condition: () => boolean | Promise<boolean>): Promise<void> {
+  for (const deadline = performance.now() + waitMs; !(await condition()); await pause(10))
+    assert.ok(performance.now() < deadline, `not within ${waitMs} ms: ${what}`)
+}
+
+/** Returns the code of the `HeadraceError` that a promise rejects with, a description of any other error, or 'nothing' on success. */
+export async function codeOf(running: Promise<unknown>): Promise<string> {
+  try {
+    await running
+    return 'nothing'
+  } catch (error) {
+    return HeadraceError.is(error) ? error.code : `not of the table: ${errorMessage(error)}`
+  }
+}

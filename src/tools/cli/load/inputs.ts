@@ -1,0 +1,137 @@
+/** The sources of inputs for a load test: a JavaScript expression, a generator module, or lines of NDJSON. */
+import { createReadStream, existsSync } from 'node:fs'
+import type { Readable } from 'node:stream'
+import { FormatDetector } from '../../../edge/bulk/format-detection.ts'
+import { LineSplitter } from '../../../edge/bulk/line-splitter.ts'
+import { HeadraceError } from '../../../std/errors/errors.ts'
+import { findJsonSyntaxError } from '../../../std/json/json-syntax-error.ts'
+import { decodeUtf8 } from '../../../std/json/parse-json.ts'
+import type { Random } from '../../../std/random.ts'
+import { isThenable } from '../../../std/async/thenable.ts'
+import { errorMessage } from '../../../std/errors/thrown-values.ts'
+import { importFile } from '../../../process/app-file.ts'
+import { CliError, exitCodes } from '../shell/exit-codes.ts'
+
+/** Returns the input of command `index` as JSON text, or null if there are no more inputs. */
+export type NextInput = (index: number) => string | null | Promise<string | null>
+
+/** Returns the input of command `i` as plain data. Returning null or undefined ends the load test. */
+type InputGenerator = (i: number, random: Random) => unknown
+
+export interface InputFlags {
+  readonly input?: string
+  readonly generator?: string
+  readonly from?: string
+}
+
+/**
+ * Opens the source of inputs that the flags specify. Throws an error with the code 'usage', 'input-invalid',
+ * 'file-missing' or 'generator-missing'.
+ */
+export async function openInputs({ input, generator, from }: InputFlags, random: Random): Promise<NextInput> {
+  const sourceCount = [input, generator, from].filter((source) => source !== undefined).length
+  if (sourceCount !== 1)
+    throw new CliError(
+      exitCodes.usage,
+      'usage',
+      sourceCount === 0 ? 'No source of inputs was specified.' : 'More than one source of inputs was specified.',
+      'Pass exactly one of --input, --generator and --from.',
+    )
+  if (input !== undefined) return expressionInputs('--input', input, random)
+  if (generator !== undefined) return generatorInputs(`The generator ${generator}`, await loadGenerator(generator), random)
+  const file = from ?? '-'
+  if (file !== '-' && !existsSync(file)) throw new CliError(exitCodes.usage, 'file-missing', `There is no file ${file}.`)
+  return lineInputs(file)
+}
+
+/**
+ * Generates inputs by evaluating a JavaScript expression that may use the variables `i` and `random`. JSON text is also
+ * a valid expression. Throws 'input-invalid' if the expression is invalid.
+ */
+export function expressionInputs(flag: string, text: string, random: Random): NextInput {
+  try {
+    return generatorInputs(flag, new Function('i', 'random', `return (${text}\n)`) as InputGenerator, random)
+  } catch (error) {
+    throw new CliError(
+      exitCodes.usage,
+      'input-invalid',
+      `${flag} is not a valid expression: ${errorMessage(error)}.`,
+      'Example: { sku: "sku-" + random.zipf(100), quantity: 1 }',
+    )
+  }
+}
+
+async function loadGenerator(file: string): Promise<InputGenerator> {
+  const { default: exported, generate } = await importFile(file)
+  const generator = exported ?? generate
+  if (typeof generator === 'function') return generator as InputGenerator
+  throw new CliError(exitCodes.usage, 'generator-missing', `${file} exports no function.`, 'export default (i, random) => ({ … })')
+}
+
+function generatorInputs(label: string, generator: InputGenerator, random: Random): NextInput {
+  const toJson = (value: unknown): string | null => (value === null || value === undefined ? null : JSON.stringify(value))
+  return (index) => {
+    try {
+      const value = generator(index, random)
+      return isThenable(value) ? Promise.resolve(value).then(toJson) : toJson(value)
+    } catch (error) {
+      throw new CliError(exitCodes.usage, 'input-invalid', `${label} failed for i = ${index}: ${errorMessage(error)}.`)
+    }
+  }
+}
+
+/** The maximum length of an input line. */
+const lineBytesMax = 64 * 1024 ** 2
+
+/**
+ * Reads one input per line from a file, or from standard input if `file` is '-'. Lines are split in the same way as in
+ * a bulk request, and empty lines are skipped.
+ *
+ * Reading rejects with 'line-too-long', with 'body-not-json' if the file has another format or encoding, or with the
+ * file's I/O error.
+ */
+function lineInputs(file: string): NextInput {
+  const name = file === '-' ? 'Standard input' : file
+  const stream: Readable = file === '-' ? process.stdin : createReadStream(file)
+  const chunks = stream[Symbol.asyncIterator]() as AsyncIterator<Buffer>
+  const splitter = new LineSplitter(lineBytesMax)
+  /** Detects input that is not NDJSON. Set to null after the first line that is valid JSON. */
+  let form: FormatDetector | null = new FormatDetector(name)
+  let line = 0
+  let ended = false
+
+  const takeLine = (): string => {
+    const bytes = splitter.text()
+    line += 1
+    if (form !== null && bytes.length > 0) {
+      if (findJsonSyntaxError(bytes.toString()) === null) form = null
+      const refusal = form?.refusal(bytes, line) ?? null
+      if (refusal !== null) throw refusal
+    }
+    return decodeUtf8(bytes, { name, line }).trim()
+  }
+
+  const nextBufferedLine = (): string | null => {
+    for (let found = splitter.next(); found !== 'more'; found = splitter.next()) {
+      if (found === 'too-long') throw new HeadraceError('line-too-long', `${name} has more than ${lineBytesMax} bytes in line ${line + 1}.`)
+      const text = takeLine()
+      if (text !== '') return text
+    }
+    return null
+  }
+
+  const read = async (): Promise<string | null> => {
+    for (;;) {
+      const chunk = await chunks.next()
+      if (chunk.done === true) {
+        ended = true
+        const last = splitter.finish() === 'line' ? takeLine() : ''
+        return last === '' ? null : last
+      }
+      splitter.feed(chunk.value)
+      const text = nextBufferedLine()
+      if (text !== null) return text
+    }
+  }
+  return () => (ended ? null : (nextBufferedLine() ?? read()))
+}

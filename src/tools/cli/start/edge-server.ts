@@ -1,0 +1,36 @@
+/** The HTTP server of `headrace start`. It runs in the main process or, if the node has several edges, in each edge process. */
+import type { FastifyBaseLogger } from 'fastify'
+import type { ServedApp } from '../../../edge/contract.ts'
+import { edgeTable, serverTable } from '../../../edge/options.ts'
+import { type RunningServer, type ServeOptions, serveWith } from '../../../edge/server/serve.ts'
+import { pickLimits } from '../shell/flags.ts'
+import type { ServerFlags } from './server-flags.ts'
+
+const { port: _port, ...serverLimits } = serverTable
+
+export function serveEdge(served: ServedApp, flags: ServerFlags, logger: FastifyBaseLogger): Promise<RunningServer> {
+  const { host, port, adminToken: token, operationsPort, operationsHost } = flags
+  const operationsOptions: ServeOptions =
+    operationsPort === undefined
+      ? { console: { token } }
+      : {
+          operations: {
+            port: operationsPort,
+            exclusive: true,
+            ...(operationsHost ? { host: operationsHost } : {}),
+            ...(token === undefined ? {} : { token }),
+          },
+        }
+  const options = {
+    ...pickLimits(flags, edgeTable),
+    ...pickLimits(flags, serverLimits),
+    ...(host === undefined ? {} : { host }),
+    ...(port === undefined ? {} : { port }),
+    ...operationsOptions,
+    logger,
+  }
+  // HEADRACE_NO_SHORT_WAY is the deprecated name of this variable.
+  const noFastPath = process.env['HEADRACE_NO_FAST_PATH'] || process.env['HEADRACE_NO_SHORT_WAY']
+  const hasFastPath = flags.fastPath !== false && /^(?:0|false|no|off|)$/i.test(noFastPath?.trim() ?? '')
+  return serveWith(served, options, { hasFastPath, admin: operationsPort === undefined ? { token } : undefined })
+}
