@@ -47,7 +47,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   'fresh': [['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 60_000;']],
   // Bug: a cache load that started before a write stores its stale value in the cache.
   'fresh/late-load': [
-    ['components/cache/local-namespace-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||'],
+    ['components/cache/local-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||'],
   ],
   // Bug: only the cache keys derived from a command's input are invalidated. The keys returned with the command's decision are ignored.
   'fresh/decision': [

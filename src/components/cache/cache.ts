@@ -5,7 +5,7 @@
 import { loadHotKeys, saveHotKeys } from '../../deprecated/cache/hot-keys.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import { CacheCore } from './cache-wide-state.ts'
+import { CacheCore } from './core.ts'
 import type { HotKey } from './hot-keys.ts'
 import { checkNamespace, type CacheOptions, type NamespaceOptions, namespaceNames } from './options.ts'
 import { Namespace } from './namespace.ts'

@@ -10,9 +10,9 @@ import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { BatchLoader, type Load, type LoadResult, type Loader, type LoadMany } from './loading/load-context.ts'
 import { valueForReader } from './defensive-copies.ts'
-import type { CacheCore } from './cache-wide-state.ts'
+import type { CacheCore } from './core.ts'
 import { type EntryContent, type Entry, shouldRefreshEarly } from './l1/entry.ts'
-import { Flight, acceptsStale } from './loading/single-flight.ts'
+import { Flight, acceptsStale } from './loading/flight.ts'
 import { sampleEvery } from './hot-keys.ts'
 import {
   checkKey,
@@ -26,9 +26,9 @@ import {
   type Settings,
   ttlOf,
 } from './options.ts'
-import { LocalState } from './local-namespace-state.ts'
-import { WildcardWarnings } from './wildcard-key-warning.ts'
-import { Filler } from './loading/miss-handler.ts'
+import { LocalState } from './local-state.ts'
+import { escapeForDisplay } from '../../std/text/escape.ts'
+import { MissHandler } from './loading/miss-handler.ts'
 import { frequencyMax } from './l1/s3-fifo.ts'
 import type { SharedNamespace } from './l2/shared-namespace.ts'
 import { allKeysTag, areTagsValid } from './invalidation/tags.ts'
@@ -43,7 +43,7 @@ export class Namespace {
   readonly #settings: Settings
   readonly #tiers: Tiers
   readonly #shared: SharedNamespace | null
-  readonly #filler: Filler
+  readonly #missHandler: MissHandler
   readonly #wildcardWarnings = new WildcardWarnings()
   #getsUntilSample = 1
 
@@ -60,7 +60,7 @@ export class Namespace {
     })
     this.#index = this.#local.index
     this.#shared = tiers.share(this.#local, options)
-    this.#filler = new Filler(core, this.#local, this.#shared)
+    this.#missHandler = new MissHandler(core, this.#local, this.#shared)
   }
 
   /** @internal */
@@ -286,7 +286,7 @@ export class Namespace {
     const settings = resolveGet(this.#settings, options)
     if (!shouldRefreshEarly(entry.freshUntil, entry.loadMs, settings.earlyRefresh, now, this.#core.random)) return
     if (now < entry.retryAt || this.#local.flights.underWay(entry.key)) return
-    if (this.#filler.start(entry.key, { load }, settings, 'refresh') instanceof Flight) this.#core.stats.early++
+    if (this.#missHandler.start(entry.key, { load }, settings, 'refresh') instanceof Flight) this.#core.stats.early++
   }
 
   /**
@@ -308,7 +308,7 @@ export class Namespace {
     if (--this.#getsUntilSample === 0) this.#sample(key)
     const now = clock()
     const entry = this.#index.get(key)
-    const stale = entry === undefined ? null : this.#filler.staleIfTrusted(entry, now)
+    const stale = entry === undefined ? null : this.#missHandler.staleIfTrusted(entry, now)
     const staleWindowMs = Math.max(settings.staleMs, settings.staleIfErrorMs)
     const serveStale = (value: unknown): Promise<unknown> => {
       stats.stale++
@@ -320,7 +320,7 @@ export class Namespace {
     }
     const flight = this.#joinOrStart(key, loader, settings)
     if (!(flight instanceof Flight)) {
-      const fallback = stale ?? this.#filler.staleWithoutStore(key)
+      const fallback = stale ?? this.#missHandler.staleWithoutStore(key)
       return fallback !== null && acceptsStale(fallback, settings, staleWindowMs, now) ? serveStale(fallback.value) : Promise.reject(flight)
     }
     if (stale !== null) {
@@ -332,7 +332,7 @@ export class Namespace {
 
   #joinOrStart(key: string, loader: Loader, settings: Settings): Flight | HeadraceError {
     const joined = this.#local.flights.joinable(key, settings.minVersion, this.#core.isTrusted())
-    const flight = joined === null ? this.#filler.start(key, loader, settings, 'miss') : (this.#core.admit(false) ?? joined)
+    const flight = joined === null ? this.#missHandler.start(key, loader, settings, 'miss') : (this.#core.admit(false) ?? joined)
     if (joined !== null) this.#core.stats.joined++
     if (joined !== null || !(flight instanceof Flight)) loader.onSkip?.()
     return flight
@@ -341,3 +341,26 @@ export class Namespace {
 
 /** The maximum number of keys in one `getMany` call. */
 const manyKeysMax = 10_000
+
+/** The maximum number of distinct keys and tags that one namespace warns about. */
+const warningsMax = 10
+
+/**
+ * Warns about an invalidation whose key or tag looks like a wildcard pattern. Such an invalidation cannot be rejected,
+ * because `*` is a valid character in a key. The key may be cached only in another process, or nowhere at the moment.
+ */
+class WildcardWarnings {
+  readonly #warned = new Set<string>()
+
+  /**
+   * Warns if an invalidated key or tag looks like a wildcard pattern. Call this before the invalidation is applied,
+   * because it checks whether the key or tag is still cached.
+   */
+  check({ kind, name }: Change, local: LocalState): void {
+    if (!name.includes('*') || this.#warned.size >= warningsMax || this.#warned.has(name)) return
+    if (kind === 'key' ? local.index.has(name) || local.flights.underWay(name) : local.tags.has(name)) return
+    this.#warned.add(name)
+    const message = `The cache does not support patterns. ${JSON.stringify(name)} invalidates only the ${kind} of exactly that name, and this process has no such ${kind} in the namespace '${local.namespace}'. To drop many keys, give them one tag and call invalidateTag(), or clear() their namespace.`
+    process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CACHE_PATTERN' })
+  }
+}

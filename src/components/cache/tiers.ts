@@ -2,10 +2,10 @@
 import type { CacheBus, CacheStore, Change } from './contract.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { CacheCore } from './cache-wide-state.ts'
+import type { CacheCore } from './core.ts'
 import { Invalidator } from './invalidation/invalidator.ts'
-import { GuardedStore } from './l2/circuit-breaker-store.ts'
-import type { LocalState } from './local-namespace-state.ts'
+import { CircuitBreakerStore } from './l2/circuit-breaker-store.ts'
+import type { LocalState } from './local-state.ts'
 import type { CacheOptions, NamespaceOptions } from './options.ts'
 import { RendezvousHash } from './l2/rendezvous-hash.ts'
 import { typedJson } from './l2/typed-json.ts'
@@ -13,8 +13,8 @@ import { SharedNamespace } from './l2/shared-namespace.ts'
 
 export class Tiers {
   readonly #core: CacheCore
-  readonly #stores: readonly GuardedStore[]
-  readonly #shards: RendezvousHash<GuardedStore> | null
+  readonly #stores: readonly CircuitBreakerStore[]
+  readonly #shards: RendezvousHash<CircuitBreakerStore> | null
   readonly #bus: CacheBus | null
   readonly #invalidator: Invalidator
   readonly #localStates = new Map<string, LocalState>()
@@ -24,7 +24,7 @@ export class Tiers {
   constructor(core: CacheCore, options: CacheOptions) {
     this.#core = core
     const drivers = storesOf(options.store)
-    this.#stores = drivers.map((driver) => new GuardedStore(driver, core, () => this.#invalidator.retry()))
+    this.#stores = drivers.map((driver) => new CircuitBreakerStore(driver, core, () => this.#invalidator.retry()))
     this.#shards = drivers.length === 0 ? null : new RendezvousHash(this.#stores, ({ driver }) => driver.name)
     this.#bus = core.bus
     this.#invalidator = new Invalidator(core, this.#shards, this.#bus, (namespace) => this.#localStates.get(namespace)?.flush())
@@ -38,7 +38,7 @@ export class Tiers {
     return this.#shards !== null
   }
 
-  storeOf(key: string): GuardedStore | null {
+  storeOf(key: string): CircuitBreakerStore | null {
     return this.#shards?.storeFor(key) ?? null
   }
 

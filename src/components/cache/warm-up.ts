@@ -5,7 +5,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { aborted, withAbort } from '../../std/async/timeout.ts'
-import type { CacheCore } from './cache-wide-state.ts'
+import type { CacheCore } from './core.ts'
 
 export interface WarmProgress {
   readonly done: number

@@ -22,7 +22,7 @@ import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type LockEnd, type LockEngine, type LockRequest, ttlMsMax, ttlMsMin } from './contract.ts'
 import type { LockClock } from './clock.ts'
-import type { ReleaseRetrier } from './release-retry.ts'
+import type { ReleaseRetrier } from './release-retrier.ts'
 import { wasRefused } from './acquire-errors.ts'
 
 /** An extension is sent when this fraction of the lease has elapsed. */

@@ -31,7 +31,7 @@ import { detach } from '../../std/async/detach.ts'
 import { isRetryable } from '../../std/async/retry.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import type { LockClock } from './clock.ts'
-import type { ReleaseRetrier } from './release-retry.ts'
+import type { ReleaseRetrier } from './release-retrier.ts'
 import type { Grant } from './held-lock.ts'
 import { limitMismatchError, refusalError, lockTimeoutError, wasRefused } from './acquire-errors.ts'
 

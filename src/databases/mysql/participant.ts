@@ -45,7 +45,7 @@ import {
 } from './system-tables/statements.ts'
 import { findOwnerSessions, killSessions, markSession } from './orphaned-sessions.ts'
 import type { SnapshotSource } from '../snapshot-contract.ts'
-import { MysqlSnapshot } from './query-snapshot.ts'
+import { MysqlQuerySnapshot } from './query-snapshot.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { type Result, rowsOf } from '../../connections/mysql/results.ts'
 import { auxiliaryLockWaitS, Pools, type PoolsOptions } from './pools.ts'
@@ -126,7 +126,8 @@ export class MysqlParticipant implements Participant {
     const { multiStatements, statementTimeoutMs: timeoutMs } = options
     this.snapshots = {
       openMax: options.auxiliary.max,
-      open: async () => new MysqlSnapshot(await this.#pools.acquireForRead(), this.#readMethods(new Set()), { multiStatements, timeoutMs }),
+      open: async () =>
+        new MysqlQuerySnapshot(await this.#pools.acquireForRead(), this.#readMethods(new Set()), { multiStatements, timeoutMs }),
       openScope: () => {
         const variables = new Set<string>()
         return (call) => this.#read(call, variables)

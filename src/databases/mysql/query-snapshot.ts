@@ -21,7 +21,7 @@ interface MysqlSnapshotOptions {
   readonly multiStatements: boolean
 }
 
-export class MysqlSnapshot implements Snapshot {
+export class MysqlQuerySnapshot implements Snapshot {
   readonly #connection: Connection
   readonly #methods: DatabaseMethods
   readonly #options: MysqlSnapshotOptions

@@ -20,7 +20,7 @@ import type { Connections } from './connections.ts'
 import { transactionSettings } from './session-settings.ts'
 import { columnsOfCall, type DatabaseMethods } from './methods/database-methods.ts'
 import type { Statement } from './methods/statement.ts'
-import { PostgresSnapshot } from './query-snapshot.ts'
+import { PostgresQuerySnapshot } from './query-snapshot.ts'
 import { discardLastIds } from './scopes/last-ids.ts'
 import { catalogFor, nameResolutionOf, nameResolutionQuery } from './scopes/name-resolution.ts'
 import { QueryScope, type QueryScopeContext, type ScopedResult } from './scopes/query-scope.ts'
@@ -149,7 +149,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   const snapshots: SnapshotSource = {
     // Commands need connections from the user's pool too.
     openMax: isOwn ? max : Math.max(1, Math.floor(max / 2)),
-    open: async (timeoutMs) => new PostgresSnapshot(snapshotContext, await connections.acquire(), timeoutMs),
+    open: async (timeoutMs) => new PostgresQuerySnapshot(snapshotContext, await connections.acquire(), timeoutMs),
     openScope,
     canBlockScopes: isOwn || max === 1,
   }

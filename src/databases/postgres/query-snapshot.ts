@@ -33,7 +33,7 @@ const afterSetting = [auxiliary('release savepoint headrace_read'), savepoint, n
 
 const isSetting = (call: MethodCall): boolean => call.method === 'sql' && mayChangeSettings(call.parts)
 
-export class PostgresSnapshot implements Snapshot {
+export class PostgresQuerySnapshot implements Snapshot {
   readonly settings: MethodCall[] = []
   readonly #context: SnapshotContext
   readonly #timeoutMs: number

@@ -22,7 +22,7 @@ import { abortError } from '../sql/abort-error.ts'
 import { openDatabase, setUpFile } from '../../connections/sqlite/file.ts'
 import type { TurnOptions } from '../../connections/sqlite/write-queue.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
-import { SystemTables, refuseAppFile } from './system-tables/statements.ts'
+import { SystemTableStatements, refuseAppFile } from './system-tables/statements.ts'
 import { systemTables } from './system-tables/tables.ts'
 import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
 import { applyUserSchema, type Schema } from './user-schema.ts'
@@ -57,8 +57,8 @@ interface OpenConnections {
    * `systemTables` accesses Headrace's tables through the writer connection. `committedTables` accesses them through
    * the read-only connection.
    */
-  readonly systemTables: SystemTables
-  readonly committedTables: SystemTables
+  readonly systemTables: SystemTableStatements
+  readonly committedTables: SystemTableStatements
 }
 
 /** An open write transaction. Finish it with `Connections.commit`, or with `writer.rollback()`. */
@@ -134,7 +134,7 @@ export class Connections {
   }
 
   /** Runs `write` in a separate transaction, and resolves when the commit is on disk. */
-  async write<T>(gid: string, waitMs: number, write: (systemTables: SystemTables) => T): Promise<T> {
+  async write<T>(gid: string, waitMs: number, write: (systemTables: SystemTableStatements) => T): Promise<T> {
     const transaction = await this.begin({ gid: null, waitMs })
     let result: T
     try {
@@ -212,8 +212,8 @@ export class Connections {
         reader,
         writeMethods: new DatabaseMethods(name, writer.database),
         readMethods: new DatabaseMethods(name, reader, { readOnly: true }),
-        systemTables: new SystemTables(name, writer.database),
-        committedTables: new SystemTables(name, reader),
+        systemTables: new SystemTableStatements(name, writer.database),
+        committedTables: new SystemTableStatements(name, reader),
       }
     } catch (error) {
       writer.close()

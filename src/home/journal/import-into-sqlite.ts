@@ -7,7 +7,7 @@
  * order and may already have been resent.
  */
 import { dirname } from 'node:path'
-import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts'
+import { DecisionTable } from '../../databases/sqlite/system-tables/decision-table.ts'
 import { makeFolder } from '../../std/os/private-files.ts'
 import type { DeadLetter, Entry, StoredOutcome } from '../contract.ts'
 import { appFilesOf, serverNamesOf } from '../file-locations.ts'

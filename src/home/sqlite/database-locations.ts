@@ -4,7 +4,7 @@
  */
 import { basename, dirname, isAbsolute, relative } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts'
+import { DecisionTable } from '../../databases/sqlite/system-tables/decision-table.ts'
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 import { noteOf } from '../servers/recovery.ts'
 import type { FileOptions } from './integrity-check.ts'

@@ -14,8 +14,8 @@ import { backoffMs } from '../../../std/async/backoff.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { allKeysTag } from './tags.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
-import type { CacheCore } from '../cache-wide-state.ts'
-import type { GuardedStore } from '../l2/circuit-breaker-store.ts'
+import type { CacheCore } from '../core.ts'
+import type { CircuitBreakerStore } from '../l2/circuit-breaker-store.ts'
 import type { RendezvousHash } from '../l2/rendezvous-hash.ts'
 
 interface PendingChange {
@@ -24,7 +24,7 @@ interface PendingChange {
   /** True if the cache invalidation already applies in this process, but must not be sent to the shared stores or the other nodes yet. */
   isDeferred: boolean
   /** The stores that have not received the invalidation yet. */
-  stores: readonly GuardedStore[]
+  stores: readonly CircuitBreakerStore[]
   /**
    * True if the cache invalidation has been published to the other nodes on the bus. It is published once more when all
    * shared stores have received it.
@@ -54,7 +54,7 @@ const busSlackMs = 1_000
 
 export class Invalidator {
   readonly #core: CacheCore
-  readonly #shards: RendezvousHash<GuardedStore> | null
+  readonly #shards: RendezvousHash<CircuitBreakerStore> | null
   readonly #bus: CacheBus | null
   readonly #onEraEnded: (namespace: string) => void
   /**
@@ -66,7 +66,12 @@ export class Invalidator {
   #attempt = 0
   #retrying = false
 
-  constructor(core: CacheCore, shards: RendezvousHash<GuardedStore> | null, bus: CacheBus | null, onEraEnded: (namespace: string) => void) {
+  constructor(
+    core: CacheCore,
+    shards: RendezvousHash<CircuitBreakerStore> | null,
+    bus: CacheBus | null,
+    onEraEnded: (namespace: string) => void,
+  ) {
     this.#onEraEnded = onEraEnded
     this.#core = core
     this.#shards = shards
@@ -82,7 +87,7 @@ export class Invalidator {
   }
 
   /** Returns true if the namespace was cleared, and this store has not received the `clear()` yet. */
-  hasPendingClear(namespace: string, store: GuardedStore): boolean {
+  hasPendingClear(namespace: string, store: CircuitBreakerStore): boolean {
     return this.#pending.size > 0 && this.#pending.get(idOf(namespace, clearAllChange))?.stores.includes(store) === true
   }
 
@@ -139,7 +144,7 @@ export class Invalidator {
     if (this.#pending.size > 0) this.#scheduleRetry(0)
   }
 
-  #storesOf(namespace: string, { name }: Change): readonly GuardedStore[] {
+  #storesOf(namespace: string, { name }: Change): readonly CircuitBreakerStore[] {
     if (this.#shards === null) return []
     return name === allKeysTag ? this.#shards.all : [this.#shards.storeFor(`${namespace}:${name}`)]
   }
@@ -186,7 +191,7 @@ export class Invalidator {
 
   /** Sends each store the invalidations that it has not received yet. Returns one promise per store. */
   #sendToStores(batch: readonly PendingChange[]): Promise<void>[] {
-    const groups = new Map<GuardedStore, PendingChange[]>()
+    const groups = new Map<CircuitBreakerStore, PendingChange[]>()
     for (const item of batch) {
       for (const store of item.stores) {
         const group = groups.get(store)
@@ -200,7 +205,7 @@ export class Invalidator {
     })
   }
 
-  async #sendToStore(store: GuardedStore, items: readonly PendingChange[]): Promise<void> {
+  async #sendToStore(store: CircuitBreakerStore, items: readonly PendingChange[]): Promise<void> {
     const changes = items.map(({ namespace, change }) => ({ ...change, name: `${namespace}:${change.name}` }))
     const done = await store.call(async (driver) => {
       await driver.change(changes, this.#core.limits.floorKeepMs)

@@ -8,10 +8,10 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { detach } from '../../../std/async/detach.ts'
 import type { Release } from '../../../std/async/timeout.ts'
-import type { CacheCore } from '../cache-wide-state.ts'
+import type { CacheCore } from '../core.ts'
 import type { TimedWait } from '../loading/deadlines.ts'
 
-export class GuardedStore {
+export class CircuitBreakerStore {
   readonly driver: CacheStore
   readonly #core: CacheCore
   readonly #breaker: CircuitBreaker

@@ -8,12 +8,12 @@
 import { detach } from '../../../std/async/detach.ts'
 import { publish } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { CacheCore } from '../cache-wide-state.ts'
-import type { LocalState } from '../local-namespace-state.ts'
+import type { CacheCore } from '../core.ts'
+import type { LocalState } from '../local-state.ts'
 import { allKeysTag } from '../invalidation/tags.ts'
 import type { Serializer } from './codec.ts'
 import { newToken } from './record.ts'
-import type { GuardedStore } from './circuit-breaker-store.ts'
+import type { CircuitBreakerStore } from './circuit-breaker-store.ts'
 
 /**
  * The era that one shared store last returned for the cache namespace. An era is a random token that changes whenever
@@ -44,8 +44,8 @@ export class NamespaceEras {
   readonly #core: CacheCore
   readonly #local: LocalState
   readonly #serializer: Serializer
-  readonly #eras = new Map<GuardedStore, EraState>()
-  readonly #pendingFetches = new Map<GuardedStore, { readonly flushes: number; readonly result: Promise<boolean> }>()
+  readonly #eras = new Map<CircuitBreakerStore, EraState>()
+  readonly #pendingFetches = new Map<CircuitBreakerStore, { readonly flushes: number; readonly result: Promise<boolean> }>()
   /** The error that is set if another app uses the namespace with a different serializer. The shared store is then bypassed. */
   conflictError: HeadraceError | null = null
 
@@ -59,7 +59,7 @@ export class NamespaceEras {
    * Registers this serializer for the namespace on all stores. Returns false if a store is unavailable, or has a
    * different serializer registered.
    */
-  async claim(stores: readonly GuardedStore[]): Promise<boolean> {
+  async claim(stores: readonly CircuitBreakerStore[]): Promise<boolean> {
     const results = await Promise.all(stores.map(async (store) => this.ensureEra(store)))
     return results.every(Boolean)
   }
@@ -68,7 +68,7 @@ export class NamespaceEras {
    * Returns true if the shared store has registered this process's serializer for the cache namespace, and the
    * namespace's era (a token that `clear()` changes) is known. Never rejects.
    */
-  ensureEra(store: GuardedStore): true | Promise<boolean> {
+  ensureEra(store: CircuitBreakerStore): true | Promise<boolean> {
     const known = this.#eras.get(store)
     // The invalidation bus is disconnected and `whenBusLost` is 'bypass'. A `clear()` of the cache may have completed at any
     // time, even after a pending fetch was sent. So always fetch the namespace's era (a token that `clear()` changes) again.
@@ -87,7 +87,7 @@ export class NamespaceEras {
    * started before the in-process cache (L1) was emptied is not shared, because it may return the era from before a
    * `clear()`.
    */
-  #fetchOnce(store: GuardedStore, known: EraState | undefined): Promise<boolean> {
+  #fetchOnce(store: CircuitBreakerStore, known: EraState | undefined): Promise<boolean> {
     const { flushes } = this.#local
     const pending = this.#pendingFetches.get(store)
     if (pending?.flushes === flushes) return pending.result
@@ -108,7 +108,7 @@ export class NamespaceEras {
     return flushes === this.#local.flushes && this.#core.now() - fetchedAt < ttlMs * periods
   }
 
-  async #fetch(store: GuardedStore, known: EraState | undefined): Promise<boolean> {
+  async #fetch(store: CircuitBreakerStore, known: EraState | undefined): Promise<boolean> {
     const { namespace, flushes } = this.#local
     const fetchedAt = this.#core.now()
     const serializerId = this.#serializer.id
@@ -140,7 +140,7 @@ export class NamespaceEras {
    * token that `clear()` changes). Until the store has returned its era, the name contains no era. No stored value can
    * then be read, and a value written with that name is never read.
    */
-  formatOf(store: GuardedStore): string {
+  formatOf(store: CircuitBreakerStore): string {
     return this.#eras.get(store)?.format ?? this.#serializer.id
   }
 }

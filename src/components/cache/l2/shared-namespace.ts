@@ -4,19 +4,19 @@
  */
 import type { CacheStore, Change, FillAnswer, FillRequest, LeaseAnswer, StoreRead } from '../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { CacheCore } from '../cache-wide-state.ts'
+import type { CacheCore } from '../core.ts'
 import type { Invalidator } from '../invalidation/invalidator.ts'
 import type { LoadResult } from '../loading/load-context.ts'
-import type { LocalState } from '../local-namespace-state.ts'
+import type { LocalState } from '../local-state.ts'
 import type { Settings } from '../options.ts'
-import type { Flight } from '../loading/single-flight.ts'
+import type { Flight } from '../loading/flight.ts'
 import { type TagSnapshot, areTagsValid } from '../invalidation/tags.ts'
 import { pack, type Serializer, unpack } from './codec.ts'
 import type { EntryContent } from '../l1/entry.ts'
 import { LastWriteWins } from './last-write-wins.ts'
 import { newToken } from './record.ts'
 import type { RendezvousHash } from './rendezvous-hash.ts'
-import type { GuardedStore } from './circuit-breaker-store.ts'
+import type { CircuitBreakerStore } from './circuit-breaker-store.ts'
 import { NamespaceEras } from './namespace-eras.ts'
 
 export interface SharedValue {
@@ -70,13 +70,19 @@ const markReadsMax = 3
 export class SharedNamespace {
   readonly #core: CacheCore
   readonly #local: LocalState
-  readonly #shards: RendezvousHash<GuardedStore>
+  readonly #shards: RendezvousHash<CircuitBreakerStore>
   readonly #invalidator: Invalidator
   readonly #serializer: Serializer
   readonly #sets = new LastWriteWins<PutResult, LoadResult | null>()
   readonly eras: NamespaceEras
 
-  constructor(core: CacheCore, local: LocalState, shards: RendezvousHash<GuardedStore>, invalidator: Invalidator, serializer: Serializer) {
+  constructor(
+    core: CacheCore,
+    local: LocalState,
+    shards: RendezvousHash<CircuitBreakerStore>,
+    invalidator: Invalidator,
+    serializer: Serializer,
+  ) {
     this.#core = core
     this.#local = local
     this.#shards = shards
@@ -313,7 +319,7 @@ export class SharedNamespace {
    * drops the key or tag has not reached the store. Also returns false until this cache's serializer is registered for
    * the namespace.
    */
-  #isUsable(kind: 'key' | 'tag', name: string, store: GuardedStore): boolean | Promise<boolean> {
+  #isUsable(kind: 'key' | 'tag', name: string, store: CircuitBreakerStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
     if (
       this.eras.conflictError !== null ||

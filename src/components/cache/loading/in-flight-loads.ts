@@ -1,10 +1,10 @@
 /**
- * The in-flight loads of a namespace, by key. Each load is a `Flight` (see `single-flight.ts`).
+ * The in-flight loads of a namespace, by key. Each load is a `Flight` (see `flight.ts`).
  *
  * At most two loads of a key run concurrently, even if the key is invalidated continuously. A third load is queued, and
  * starts when one of the two has finished. So no caller waits longer than the duration of two loads.
  */
-import { Flight, type FlightDependencies } from './single-flight.ts'
+import { Flight, type FlightDependencies } from './flight.ts'
 import { allKeysTag } from '../invalidation/tags.ts'
 
 const flightsPerKeyMax = 2

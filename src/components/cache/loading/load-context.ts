@@ -2,7 +2,7 @@
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { withAbort } from '../../../std/async/timeout.ts'
-import type { CacheCore } from '../cache-wide-state.ts'
+import type { CacheCore } from '../core.ts'
 import { type About, checkLoadMetadata } from '../options.ts'
 import type { TagSnapshot } from '../invalidation/tags.ts'
 

@@ -11,7 +11,7 @@
  *        ▼
  *     write the value to the store and to L1, and return it
  *
- * A *flight* is an in-flight load with its waiting callers (`single-flight.ts`). If the store does not respond, it is
+ * A *flight* is an in-flight load with its waiting callers (`flight.ts`). If the store does not respond, it is
  * bypassed, and the load runs without a lease. The result of a load is stored only if it is at or above the key's
  * version floor at that time (`cache/invalidation/version-floors.ts`). This prevents a fill from restoring an
  * invalidated value.
@@ -22,12 +22,12 @@ import { publish } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
 import { withAbort } from '../../../std/async/timeout.ts'
-import type { CacheCore } from '../cache-wide-state.ts'
+import type { CacheCore } from '../core.ts'
 import { type Entry, shouldRefreshEarly } from '../l1/entry.ts'
-import { Flight, type StaleValue } from './single-flight.ts'
+import { Flight, type StaleValue } from './flight.ts'
 import { type Settings, ttlOf } from '../options.ts'
 import { Cached, type Load, type LoadResult, type Loader } from './load-context.ts'
-import type { LocalState } from '../local-namespace-state.ts'
+import type { LocalState } from '../local-state.ts'
 import type { LoadLease, SharedNamespace, SharedValue } from '../l2/shared-namespace.ts'
 import { invalidStamp, type TagSnapshot, highestTagFloor, areTagsValid } from '../invalidation/tags.ts'
 
@@ -40,7 +40,7 @@ const noSnapshots: readonly TagSnapshot[] = Object.freeze([])
 /** The reason for a load: a get found no fresh value ('miss'), or a value is being reloaded before it expires ('refresh'). */
 export type LoadPurpose = 'miss' | 'refresh'
 
-export class Filler {
+export class MissHandler {
   readonly #core: CacheCore
   readonly #local: LocalState
   readonly #shared: SharedNamespace | null

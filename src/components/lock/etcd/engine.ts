@@ -1,6 +1,6 @@
 /**
  * The lock engine for etcd. The rules are in `state.ts`, the transactions in `store.ts`, and the notifications in
- * `notifications.ts`. `call-batching.ts` batches the calls for each key.
+ * `notifications.ts`. `call-batcher.ts` batches the calls for each key.
  *
  * | etcd key after the prefix | content | when etcd deletes the key |
  * |---|---|---|
@@ -19,7 +19,7 @@ import { clientName } from '../../../std/os/client-name.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
-import { CallBatcher, type BatchedWork } from './call-batching.ts'
+import { CallBatcher, type BatchedWork } from './call-batcher.ts'
 import type { StateChange, LockState } from './state.ts'
 import { LockStore } from './store.ts'
 import { EtcdLockNotifications } from './notifications.ts'

@@ -35,7 +35,7 @@ import { clientName } from '../../../std/os/client-name.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
-import { CallBatcher, byHolder, byKey } from './call-batching.ts'
+import { CallBatcher, byHolder, byKey } from './call-batcher.ts'
 import { lockStatements, lockTables, sharedLocks } from './sql.ts'
 
 export interface PostgresQuery {

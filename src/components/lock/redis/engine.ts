@@ -6,6 +6,7 @@
  * clients can then both believe that they hold a lock, until the older holder contacts Redis again. Tokens still
  * increase, so the fence in the database keeps writes safe.
  */
+import type { Redis } from 'ioredis'
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import {
@@ -20,13 +21,15 @@ import {
 } from '../contract.ts'
 import { clientName } from '../../../std/os/client-name.ts'
 import {
+  addressOf,
   RedisConnection,
   type RedisConnectionOptions,
   type RedisScript,
   redisScript as script,
   redisConnectionOptions,
 } from '../../../connections/redis/connection.ts'
-import { warnOfEviction } from './eviction-warning.ts'
+import { detach } from '../../../std/async/detach.ts'
+import { escapeForDisplay } from '../../../std/text/escape.ts'
 import { LockIndex } from './lock-index.ts'
 import { lockScripts, tokenMemoryMsOf, withTokenMemory } from './scripts.ts'
 import { RedisLockNotifications } from './notifications.ts'
@@ -225,3 +228,29 @@ function toLockEnd(reply: unknown): LockEnd {
 const encodeKey = (key: string): string =>
   /[%{}]/.test(key) ? key.replace(/[%{}]/g, (character) => `%${character.charCodeAt(0).toString(16)}`) : key
 const decodeKey = (text: string): string => text.replace(/%(25|7b|7d)/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
+
+/**
+ * Warns, once per address, if a Redis server may evict locks. Every lock has an expiry, so the `volatile-` policies can
+ * evict locks too. The check runs on each new connection, which may reach a different server. It runs in the
+ * background, and never delays or fails a lock call.
+ */
+function warnOfEviction(connection: RedisConnection): void {
+  const { client, lifetime } = connection
+  const operation = 'reading the eviction policy'
+  const warned = new Set<string>()
+  const checkPolicy = async (master: Redis): Promise<void> => {
+    // Read the eviction policy with INFO, because managed Redis services forbid CONFIG.
+    const policy = /^maxmemory_policy:(\S+)/m.exec(await connection.withTimeout(operation, master.info('memory')))?.[1]
+    const address = addressOf(master)
+    if (policy === undefined || policy === 'noeviction' || warned.has(address)) return
+    warned.add(address)
+    const message = `Redis at ${address} has maxmemory-policy ${policy}: when it is full, it may evict a lock that is held, and a second caller gets the lock. Set the policy to noeviction, or put the locks on another server.`
+    process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_REDIS_EVICTION' })
+  }
+  const checkAllMasters = (): void => {
+    for (const master of connection.masters()) detach(checkPolicy(master).catch(() => {}))
+  }
+  client.on('ready', checkAllMasters)
+  lifetime.onClose(() => client.off('ready', checkAllMasters))
+  if (client.status === 'ready') checkAllMasters()
+}

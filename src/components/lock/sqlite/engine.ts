@@ -21,7 +21,7 @@ import { withTimeout } from '../../../std/async/timeout.ts'
 import { clientName } from '../../../std/os/client-name.ts'
 import { checkFile } from '../../../connections/sqlite/file.ts'
 import { SqliteWriter } from '../../../connections/sqlite/writer.ts'
-import { SocketNotifications } from './notifications.ts'
+import { SqliteLockNotifications } from './notifications.ts'
 import { stepsSetUp } from '../../../connections/sqlite/migration-steps.ts'
 import { lockTables } from './tables.ts'
 
@@ -101,7 +101,7 @@ class SqliteLockEngine implements LockEngine {
   readonly #timeoutMs: number
   readonly #waitersMax: number
   readonly #tokenMemoryMs: number
-  readonly #notifications: SocketNotifications
+  readonly #notifications: SqliteLockNotifications
   readonly #sql: Statements
   /** Tracks the notifications to lock waiters that are in flight. */
   readonly #lifetime = new Lifetime()
@@ -130,7 +130,7 @@ class SqliteLockEngine implements LockEngine {
       lifetime: this.#resourceLifetime,
     })
     this.#sql = this.#file.prepare(statements)
-    this.#notifications = new SocketNotifications(this.#resourceLifetime, file, this.client, (line) => this.#onMessage(line))
+    this.#notifications = new SqliteLockNotifications(this.#resourceLifetime, file, this.client, (line) => this.#onMessage(line))
     this.#lifetime.every(pruneEveryMs, 'idle', () => this.#prune())
   }
 

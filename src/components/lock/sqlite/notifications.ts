@@ -37,7 +37,7 @@ interface Peer {
   readonly pendingAcks: Deferred<boolean>[]
 }
 
-export class SocketNotifications {
+export class SqliteLockNotifications {
   readonly #lifetime: Lifetime
   readonly #file: string
   readonly #directory: string

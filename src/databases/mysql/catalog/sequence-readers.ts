@@ -6,11 +6,11 @@
  * A search takes milliseconds, so its result is used until the server's count of migrations changes. The server counts a
  * migration when it begins. A count is *settled* if none of its migrations can add a reader after the search has begun.
  */
-import { errno } from '../../../connections/mysql/errors.ts'
+import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
 import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
-import { callsAnyRoutine, codeOf } from './routine-calls.ts'
+import { mayCallRoutine } from '../methods/raw-sql.ts'
 
 type Row = Awaited<ReturnType<QueryFunction>>[number]
 
@@ -133,4 +133,40 @@ export class SequenceReaders {
     this.#hasSeenSequence ||= Number(sequences) > 0 || (await query(anySequenceQuery)).length > 0
     return !this.#hasSeenSequence
   }
+}
+
+const quotedOrComment = /`[^`]*`|"[^"]*"|'[^']*'|\/\*(?!M?!)[\s\S]*?\*\/|(?:--(?=\s)|#)[^\n]*/g
+
+/** Removes the comments, and whatever is in quotes. A body with an escaped quote stays whole, because the SQL mode decides what that means. */
+const codeOf = (body: string): string =>
+  /\\['"]/.test(body) ? body : body.replace(quotedOrComment, (text) => (text[0] === "'" ? "''" : /^[`"]/.test(text) ? '`name`' : ' '))
+
+/** What precedes a parenthesis in programs, besides the words that `mayCallRoutine` knows. */
+const programWords = 'elseif while until return nextval setval tinyint smallint mediumint integer numeric varbinary datetime timestamp enum'
+const unknownTable = 1109
+
+async function readBuiltIns(query: QueryFunction): Promise<string[]> {
+  try {
+    return (await query('select lower(`function`) as name from information_schema.sql_functions')).map(({ name }) => String(name))
+  } catch (error) {
+    // MariaDB lists them since 10.6.
+    if (errnoOf(error) === unknownTable) return []
+    throw error
+  }
+}
+
+/** Returns true if the body of a program or view may call a stored routine. */
+async function callsAnyRoutine(bodies: readonly string[], query: QueryFunction): Promise<boolean> {
+  const calls = (code: string, builtIns: ReadonlySet<string>): boolean =>
+    /\bcall\b/i.test(code) ||
+    mayCallRoutine(
+      code
+        .replace(/\binto\s+[^\s(]+\s*\(/gi, ',(')
+        .replace(/(?<![\w$.\u0080-\uffff])(\w+)\s*\(/g, (text, name: string) => (builtIns.has(name.toLowerCase()) ? ',(' : text)),
+    )
+  const known = new Set(programWords.split(' '))
+  const doubtful = bodies.map(codeOf).filter((code) => calls(code, known))
+  if (doubtful.length === 0) return false
+  for (const name of await readBuiltIns(query)) known.add(name)
+  return doubtful.some((code) => calls(code, known))
 }

@@ -10,7 +10,7 @@ import type { Row } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-contract.ts'
 import { branchEndOf, epochOutdatedError } from '../../sql/system-tables.ts'
-import { DecisionTable, type Statements } from './decisions.ts'
+import { DecisionTable, type Statements } from './decision-table.ts'
 
 /** Caches the prepared statements of a connection by their SQL text. The cache needs no size limit, because there are only a few texts. */
 class StatementCache implements Statements {
@@ -31,7 +31,7 @@ class StatementCache implements Statements {
 }
 
 /** Reads and writes the marker, decision and epoch tables on one connection. Methods that write must be called inside a transaction. */
-export class SystemTables {
+export class SystemTableStatements {
   readonly #name: string
   readonly #statements: StatementCache
   readonly #decisions: DecisionTable

@@ -2,7 +2,7 @@
  * The records that home stores, and the changes that a batch, an append or a redrive makes to them. Every method that
  * writes must be called inside a transaction on home's file (home/sqlite/home.ts).
  */
-import { DecisionTable } from '../../../databases/sqlite/system-tables/decisions.ts'
+import { DecisionTable } from '../../../databases/sqlite/system-tables/decision-table.ts'
 import type { Decision } from '../../../databases/participant-contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BatchRecord, DeadLetter, Entry, HomeCounts, KnownId, RedriveResult } from '../../contract.ts'

@@ -1,6 +1,6 @@
 /**
  * Batches lock calls for etcd. All calls for a key that arrive while a transaction is in flight share the next
- * transaction, which is called a *round*. A *lane* holds the pending calls of one key.
+ * transaction, which is called a *round*. Each key has its own queue of pending calls.
  *
  *   waiting ──> in a round ──> resolved, or failed with its round
  *      └─ postponed ─┘ if the call must wait for the lock, and this client is not listening for notifications
@@ -40,7 +40,7 @@ interface Call {
   inboxState: 'unasked' | 'asked' | 'opened' | 'failed'
 }
 
-interface Lane {
+interface KeyQueue {
   calls: Call[]
   readonly coalescer: Coalescer
 }
@@ -48,7 +48,7 @@ interface Lane {
 export class CallBatcher {
   readonly #store: LockStore
   readonly #notifications: EtcdLockNotifications
-  readonly #lanes = new Map<string, Lane>()
+  readonly #queues = new Map<string, KeyQueue>()
 
   constructor(store: LockStore, notifications: EtcdLockNotifications) {
     this.#store = store
@@ -60,18 +60,18 @@ export class CallBatcher {
    * completed the operation, returns that transaction's change to the lock's state.
    */
   async run(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
-    const lane: Lane = this.#lanes.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, lane)) }
-    if (lane.calls.length >= callsMax)
+    const queue: KeyQueue = this.#queues.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, queue)) }
+    if (queue.calls.length >= callsMax)
       throw new HeadraceError('lock-queue-full', `${callsMax} calls for the lock ${JSON.stringify(key)} are already queued for etcd.`)
-    this.#lanes.set(key, lane)
+    this.#queues.set(key, queue)
     const done = deferred<StateChange>()
-    lane.calls.push({ operation, work, done, inboxState: 'unasked' })
-    lane.coalescer.trigger()
+    queue.calls.push({ operation, work, done, inboxState: 'unasked' })
+    queue.coalescer.trigger()
     return await done.promise
   }
 
-  async #runBatch(key: string, lane: Lane): Promise<void> {
-    const calls = lane.calls.splice(0).filter(({ inboxState }) => inboxState !== 'failed')
+  async #runBatch(key: string, queue: KeyQueue): Promise<void> {
+    const calls = queue.calls.splice(0).filter(({ inboxState }) => inboxState !== 'failed')
     const [first] = calls
     const mayQueue = this.#notifications.isListening || first?.inboxState === 'opened'
     let postponed: Call[] = []
@@ -82,25 +82,25 @@ export class CallBatcher {
       })
       const unresolved = postponed.length === 0 ? null : new Set(postponed)
       for (const call of calls) if (unresolved?.has(call) !== true) call.done.resolve(change)
-      if (unresolved !== null) this.#postpone(lane, postponed)
+      if (unresolved !== null) this.#postpone(queue, postponed)
       // Grant the lock to the remaining eligible waiters in another etcd transaction. If that transaction fails, the waiters poll
       // the engine themselves.
       if (change.isUnfinished) detach(this.run('serving a lock', key, serveWaiters).catch(() => {}))
     } catch (error) {
       for (const { done } of calls) done.reject(error)
     } finally {
-      if (lane.calls.length === 0 && this.#lanes.get(key) === lane) this.#lanes.delete(key)
+      if (queue.calls.length === 0 && this.#queues.get(key) === queue) this.#queues.delete(key)
     }
   }
 
-  #postpone(lane: Lane, calls: readonly Call[]): void {
-    lane.calls = [...calls, ...lane.calls]
+  #postpone(queue: KeyQueue, calls: readonly Call[]): void {
+    queue.calls = [...calls, ...queue.calls]
     const needingInbox = calls.filter(({ inboxState }) => inboxState === 'unasked')
     for (const call of needingInbox) call.inboxState = 'asked'
-    if (needingInbox.length > 0) detach(this.#openInbox(lane, needingInbox))
+    if (needingInbox.length > 0) detach(this.#openInbox(queue, needingInbox))
   }
 
-  async #openInbox(lane: Lane, calls: readonly Call[]): Promise<void> {
+  async #openInbox(queue: KeyQueue, calls: readonly Call[]): Promise<void> {
     try {
       await this.#notifications.open()
       for (const call of calls) call.inboxState = 'opened'
@@ -110,7 +110,7 @@ export class CallBatcher {
         call.done.reject(error)
       }
     }
-    lane.coalescer.trigger()
+    queue.coalescer.trigger()
   }
 }
 

@@ -3,8 +3,7 @@ import type { CacheBus } from './contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Deadlines } from './loading/deadlines.ts'
-import type { Entry } from './l1/entry.ts'
-import { CoarseClock } from './l1/coarse-clock.ts'
+import { type Entry, toIntegerMs } from './l1/entry.ts'
 import { HotKeys } from './hot-keys.ts'
 import { type CacheOptions, type Limits, resolveLimits } from './options.ts'
 import { S3Fifo } from './l1/s3-fifo.ts'
@@ -85,5 +84,42 @@ export class CacheCore {
     return new HeadraceError('cache-busy', `The cache '${this.name}' already has ${loadsMax} loads in progress (loadsMax).`, {
       retryAfterMs: 1_000,
     })
+  }
+}
+
+const readsMax = 32
+
+/**
+ * A cheap clock in whole milliseconds, for cache hits. Reading the real clock costs more than all the rest of a hit.
+ * This clock caches the time for one turn of the event loop, but for at most `readsMax` reads, so that time also
+ * advances during a long synchronous loop.
+ *
+ * As a result, a value may be served until the end of the turn in which it expires. Checks that must be exact, such as
+ * whether L1 can still be trusted, do not use this clock.
+ */
+class CoarseClock {
+  readonly #now: () => number
+  #cachedMs = 0
+  #readsLeft = 0
+  #resetImmediate: NodeJS.Immediate | null = null
+
+  constructor(now: () => number) {
+    this.#now = now
+  }
+
+  now(): number {
+    if (this.#readsLeft > 0) {
+      this.#readsLeft--
+      return this.#cachedMs
+    }
+    this.#cachedMs = toIntegerMs(this.#now())
+    this.#readsLeft = readsMax - 1
+    this.#resetImmediate ??= setImmediate(this.#reset)
+    return this.#cachedMs
+  }
+
+  readonly #reset = (): void => {
+    this.#resetImmediate = null
+    this.#readsLeft = 0
   }
 }
