@@ -69,7 +69,7 @@ export const crashFaults = {
   'home commits without the decision': [['home/servers/two-phase-batch.js', '[decision, ...this.#hooks', '[...this.#hooks']],
   'branches are committed before the decision': [
     [
-      'components/transaction/coordinator/global-transaction.js',
+      'components/transaction/coordinator/open-transaction.js',
       'const decided = await this.#decide(plan, deciding);',
       'const early = await this.#finish(plan); const decided = await this.#decide(plan, deciding);',
     ],

@@ -1,7 +1,7 @@
 /** Tests the start position, the consumer group, the hooks and compression. */
 import { describe, expect, it, vi } from 'vitest'
 import { fetchFrom } from '../../src/components/log/kafka/fetch.ts'
-import { groupOffsets } from '../../src/components/log/kafka/group-offsets.ts'
+import { groupOffsets } from '../../src/components/log/kafka/offset-mirror.ts'
 import type { Decode, Encode } from '../../src/components/log/kafka/hooks.ts'
 import { startOffsets } from '../../src/components/log/kafka/start.ts'
 import { describeTopics, offsetsOf, type Partition, partitionsIn } from '../../src/components/log/kafka/topics.ts'

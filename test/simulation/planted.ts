@@ -46,9 +46,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a node assumes for a whole minute that its cached query results are up to date with home.
   'fresh': [['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 60_000;']],
   // Bug: a cache load that started before a write stores its stale value in the cache.
-  'fresh/late-load': [
-    ['components/cache/local-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||'],
-  ],
+  'fresh/late-load': [['components/cache/local-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
   // Bug: only the cache keys derived from a command's input are invalidated. The keys returned with the command's decision are ignored.
   'fresh/decision': [
     [
@@ -148,7 +146,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ['components/transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"],
   ],
   // Bug: when one database fails to prepare, the other databases are not rolled back.
-  'vote@two-servers': [['components/transaction/coordinator/global-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
+  'vote@two-servers': [['components/transaction/coordinator/open-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
   // Bug: an outcome is returned before the changes are visible in every database.
   'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (visible === null)', 'if (true)']],
   // Bug: recovery does not search for the prepared transactions that a crash left behind.

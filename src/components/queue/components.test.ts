@@ -4,7 +4,7 @@ import { bufferedResponse, blockEventLoop } from '../../../test/support/process-
 import type { QueueMessage } from './contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { HandlerCall } from './consumer/handler-call.ts'
-import { type LaneItem, itemsOf, KeyLanes, type LaneBatch } from './consumer/per-key-queues.ts'
+import { type QueuedItem, itemsOf, PerKeyQueues, type KeyBatch } from './consumer/per-key-queues.ts'
 import { partitionOf } from './partition.ts'
 import { PartitionAssignment } from './consumer/partition-assignment.ts'
 import { PrefetchTuner } from './consumer/prefetch-tuner.ts'
@@ -53,7 +53,7 @@ describe('PartitionAssignment', () => {
   })
 })
 
-const item = (key: string, position: number, overrides: Partial<LaneItem> = {}): LaneItem => ({
+const item = (key: string, position: number, overrides: Partial<QueuedItem> = {}): QueuedItem => ({
   message: { key, position, partition: 0, body: '' } as QueueMessage,
   value: position,
   malformed: null,
@@ -78,9 +78,9 @@ describe('the per-key queues of a consumer', () => {
           { maxLength: 120 },
         ),
         (steps) => {
-          const lanes = new KeyLanes()
-          const running: LaneBatch[] = []
-          const parked: LaneBatch[] = []
+          const queues = new PerKeyQueues()
+          const running: KeyBatch[] = []
+          const parked: KeyBatch[] = []
           const waiting = new Map<string, number[]>([
             ['a', []],
             ['b', []],
@@ -89,34 +89,34 @@ describe('the per-key queues of a consumer', () => {
           let next = 1
           for (const step of steps) {
             if (step.do === 'push') {
-              lanes.push(item(step.key, next))
+              queues.push(item(step.key, next))
               waiting.get(step.key)?.push(next++)
             } else if (step.do === 'take') {
-              for (const taken of lanes.take(step.max)) {
-                const { key } = taken.lane
-                expect(running.some(({ lane }) => lane.key === key)).toBe(false)
-                expect(parked.some(({ lane }) => lane.key === key)).toBe(false)
+              for (const taken of queues.take(step.max)) {
+                const { key } = taken.queue
+                expect(running.some(({ queue }) => queue.key === key)).toBe(false)
+                expect(parked.some(({ queue }) => queue.key === key)).toBe(false)
                 expect(taken.items.map(({ message }) => message.position)).toEqual(waiting.get(key)?.slice(0, taken.items.length))
                 running.push(taken)
               }
             } else if (step.do === 'resume') {
               const [taken] = parked.splice(step.pick % Math.max(1, parked.length), 1)
-              if (taken !== undefined) lanes.resume(taken)
+              if (taken !== undefined) queues.resume(taken)
             } else {
               const [taken] = running.splice(step.pick % Math.max(1, running.length), 1)
               if (taken === undefined) continue
               if (step.do === 'finish') {
-                waiting.get(taken.lane.key)?.splice(0, taken.items.length)
-                lanes.finish(taken)
+                waiting.get(taken.queue.key)?.splice(0, taken.items.length)
+                queues.finish(taken)
               } else if (step.do === 'park') {
-                lanes.park(taken)
+                queues.park(taken)
                 parked.push(taken)
-              } else lanes.putBack(taken)
+              } else queues.putBack(taken)
             }
             const total = [...waiting.values()].reduce((sum, each) => sum + each.length, 0)
-            const inParked = parked.reduce((sum, { lane }) => sum + (waiting.get(lane.key)?.length ?? 0), 0)
-            expect(lanes.parked).toBe(inParked)
-            expect(lanes.held).toBe(total - inParked)
+            const inParked = parked.reduce((sum, { queue }) => sum + (waiting.get(queue.key)?.length ?? 0), 0)
+            expect(queues.parked).toBe(inParked)
+            expect(queues.held).toBe(total - inParked)
           }
         },
       ),
@@ -126,54 +126,54 @@ describe('the per-key queues of a consumer', () => {
 
 describe('a message whose consumer process crashed', () => {
   it('is passed to the handler alone, and keeps its position in the order of its key', () => {
-    const lanes = new KeyLanes()
-    for (const each of [item('a', 1), item('a', 2, { crashes: 1 }), item('a', 3), item('b', 4)]) lanes.push(each)
+    const queues = new PerKeyQueues()
+    for (const each of [item('a', 1), item('a', 2, { crashes: 1 }), item('a', 3), item('b', 4)]) queues.push(each)
     const calls: number[][] = []
-    for (let taken = lanes.take(10); taken.length > 0; taken = lanes.take(10)) {
+    for (let taken = queues.take(10); taken.length > 0; taken = queues.take(10)) {
       calls.push(itemsOf(taken).map(({ message }) => message.position))
-      for (const each of taken) lanes.finish(each)
+      for (const each of taken) queues.finish(each)
     }
     expect(calls).toEqual([[1, 4], [2], [3]])
   })
 })
 
 describe('a key whose message failed', () => {
-  const keysOf = (taken: readonly LaneBatch[]): string[] => taken.flatMap(({ items }) => items.map(({ message }) => message.key))
+  const keysOf = (taken: readonly KeyBatch[]): string[] => taken.flatMap(({ items }) => items.map(({ message }) => message.key))
 
   it('is not batched with other keys until one of its messages succeeds at the first attempt', () => {
-    const lanes = new KeyLanes()
-    lanes.push(item('bad', 1))
-    const [failed] = lanes.take(10) as [LaneBatch]
+    const queues = new PerKeyQueues()
+    queues.push(item('bad', 1))
+    const [failed] = queues.take(10) as [KeyBatch]
     failed.items[0]!.attempts += 1
-    lanes.park(failed)
-    lanes.resume(failed)
-    for (const [index, key] of ['a', 'b', 'bad', 'c'].entries()) lanes.push(item(key, index + 2))
-    const again = lanes.take(10)
+    queues.park(failed)
+    queues.resume(failed)
+    for (const [index, key] of ['a', 'b', 'bad', 'c'].entries()) queues.push(item(key, index + 2))
+    const again = queues.take(10)
     expect(keysOf(again)).toEqual(['bad'])
     // The message succeeded only on a retry, so the next message of the same key may fail too.
-    for (const each of again) lanes.finish(each)
-    expect(keysOf(lanes.take(10))).toEqual(['a', 'b', 'c'])
-    const first = lanes.take(10)
+    for (const each of again) queues.finish(each)
+    expect(keysOf(queues.take(10))).toEqual(['a', 'b', 'c'])
+    const first = queues.take(10)
     expect(keysOf(first)).toEqual(['bad'])
-    for (const each of first) lanes.finish(each)
-    for (const [index, key] of ['bad', 'd'].entries()) lanes.push(item(key, index + 6))
-    expect(keysOf(lanes.take(10))).toEqual(['bad', 'd'])
+    for (const each of first) queues.finish(each)
+    for (const [index, key] of ['bad', 'd'].entries()) queues.push(item(key, index + 6))
+    expect(keysOf(queues.take(10))).toEqual(['bad', 'd'])
   })
 
   it('is no longer tracked once too many keys have failed, starting with the oldest key', () => {
-    const lanes = new KeyLanes()
+    const queues = new PerKeyQueues()
     for (let index = 0; index <= 10_000; index++) {
-      lanes.push(item(`k${index}`, index))
-      const [taken] = lanes.take(1) as [LaneBatch]
+      queues.push(item(`k${index}`, index))
+      const [taken] = queues.take(1) as [KeyBatch]
       taken.items[0]!.attempts += 1
-      lanes.park(taken)
-      lanes.resume(taken)
-      const [again] = lanes.take(1) as [LaneBatch]
-      lanes.finish(again)
+      queues.park(taken)
+      queues.resume(taken)
+      const [again] = queues.take(1) as [KeyBatch]
+      queues.finish(again)
     }
-    for (const [index, key] of ['k0', 'other', 'k1'].entries()) lanes.push(item(key, 20_000 + index))
-    expect(keysOf(lanes.take(10))).toEqual(['k0', 'other'])
-    expect(keysOf(lanes.take(10))).toEqual(['k1'])
+    for (const [index, key] of ['k0', 'other', 'k1'].entries()) queues.push(item(key, 20_000 + index))
+    expect(keysOf(queues.take(10))).toEqual(['k0', 'other'])
+    expect(keysOf(queues.take(10))).toEqual(['k1'])
   })
 })
 

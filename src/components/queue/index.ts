@@ -11,7 +11,7 @@ export type {
   QueueMessage,
   Upgraded,
 } from './contract.ts'
-export type { Consumption, ConsumptionStats } from './consumer/consumer.ts'
+export type { Consumption, ConsumptionStats } from './consumer/consumption.ts'
 export type { DeadItem } from './outbox/feed-contract.ts'
 export { createInbox, type Inbox, type InboxEngine, type InboxOptions, inboxSchema, type Transact } from './outbox/inbox.ts'
 export type { Delivery, PublishOptions } from './message.ts'
@@ -22,7 +22,7 @@ export type { MessageStatus } from './status/status-contract.ts'
 export type { StatusOptions } from './status/status.ts'
 export { Unprocessable } from './consumer/handler-failure.ts'
 export type { OnFull } from './producer/publish-batcher.ts'
-export type { Published } from './producer/producer.ts'
+export type { Published } from './producer/topic-producer.ts'
 export {
   type Consumer,
   createQueue,

@@ -14,7 +14,7 @@ import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { type QueueEngine, type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
-import { Handover } from './consumer/partition-handover.ts'
+import { PartitionHandover } from './consumer/partition-handover.ts'
 import { createInbox, createQueue, type Delivery, inboxSchema, type Queue, type QueueOptions, Unprocessable } from './index.ts'
 import { partitionOf } from './partition.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
@@ -380,7 +380,7 @@ describe('slow handlers', () => {
       isGone = true
     }
     const runningCalls = () => (now < call.endsAt ? [call.promise] : [])
-    const handover = new Handover({ runningCalls, hasReady: () => true, isBusy: () => false, resume: () => {}, stop })
+    const handover = new PartitionHandover({ runningCalls, hasReady: () => true, isBusy: () => false, resume: () => {}, stop })
     for (; now < 20_000 && !isGone; now += 500) {
       if (now >= call.endsAt && !handover.isDraining) {
         call.resolve()

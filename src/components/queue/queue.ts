@@ -34,7 +34,7 @@ import {
 import { DepthPoller } from './depth-poller.ts'
 import { offerDeadMessages } from './inspect.ts'
 import { checkBounds, checkNames } from '../../std/options/bounds.ts'
-import { Consumption } from './consumer/consumer.ts'
+import { Consumption } from './consumer/consumption.ts'
 import { notifyError } from './consumer/handler-failure.ts'
 import { type Delivery, newMessage, withJobIdentity, type PublishOptions } from './message.ts'
 import {
@@ -50,7 +50,7 @@ import { partitionOfMessage } from './partition.ts'
 import type { BatchHandler } from './consumer/partition-options.ts'
 import type { ScheduleRule } from './schedules/schedule-contract.ts'
 import { type Schedule, Schedules } from './schedules/schedules.ts'
-import { type Published, TopicProducer } from './producer/producer.ts'
+import { type Published, TopicProducer } from './producer/topic-producer.ts'
 import { createTopicAdmin, type TopicAdmin } from './topic-admin.ts'
 
 export interface QueueOptions extends Optional<QueueLimits>, OldQueueOptions {

@@ -11,7 +11,7 @@ import type { CoordinatorLimits } from './coordinator/options.ts'
 import type { Plan } from './coordinator/commit-protocol-planner.ts'
 import type { RecoveryReport } from './coordinator/recovery.ts'
 import type { Deployment, DeploymentOptions } from './coordinator/deployment-databases.ts'
-import type { TransactionStats } from './coordinator/stats.ts'
+import type { TransactionStats } from './coordinator/stats-collector.ts'
 
 export interface CoordinatorOptions extends DeploymentOptions, Optional<CoordinatorLimits> {
   /** A name that shows operators which node created a transaction: 1 to 10 lower-case letters and digits. Default: 'n'. */

@@ -71,7 +71,7 @@ export type {
   /** @deprecated */ ProtocolStats,
   /** @deprecated */ SetStats,
   /** @deprecated */ TransactionStats,
-} from '../../components/transaction/coordinator/stats.ts'
+} from '../../components/transaction/coordinator/stats-collector.ts'
 export type {
   /** @deprecated */ CallHandlers,
   /** @deprecated */ CallOperation,
@@ -98,7 +98,7 @@ export type {
 } from '../../components/transaction/orchestrator/journal.ts'
 export type {
   /** @deprecated */ CallContext,
-} from '../../components/transaction/orchestrator/run-executor.ts'
+} from '../../components/transaction/orchestrator/owned-run.ts'
 export type {
   /** @deprecated */ Saga,
   /** @deprecated */ SagaSteps,

@@ -7,8 +7,7 @@
  */
 import type { Definition } from '../../app/definition.ts'
 import { partitionOfValue } from '../../app/routing.ts'
-import { type LogEntry, type LogMessage, rocketmqLanePrefix } from '../../components/log/contract.ts'
-import { comparePositions } from '../../components/log/positions.ts'
+import { comparePositions, type LogEntry, type LogMessage, rocketmqLanePrefix } from '../../components/log/contract.ts'
 import type { InheritedPositions, Partition, PartitionLogState } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { CrossPartition } from '../follow-ups/cross-partition.ts'

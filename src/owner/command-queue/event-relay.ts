@@ -9,7 +9,7 @@ import { type GroupCounts, type QueueEngine, type QueueTopic, defaultGroup } fro
 import { DepthPoller } from '../../components/queue/depth-poller.ts'
 import { offerDeadMessages } from '../../components/queue/inspect.ts'
 import { topicLimitTable } from '../../components/queue/options.ts'
-import { type OpenTopic, RelayAppender, type RelaySender } from '../../components/queue/outbox/relay-publisher.ts'
+import { type OpenTopic, RelayAppender, type RelaySender } from '../../components/queue/outbox/relay-appender.ts'
 import { type BlockedTopic, Relay } from '../../components/queue/outbox/relay.ts'
 import { checkBounds } from '../../std/options/bounds.ts'
 import { listen, publish } from '../../std/diagnostics.ts'

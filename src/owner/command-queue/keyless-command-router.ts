@@ -6,7 +6,7 @@
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../components/queue/contract.ts'
 import { startLeaseRenewal } from '../../components/queue/consumer/lease-renewal.ts'
-import { LeaseCalls } from '../../components/queue/consumer/retrying-lease-client.ts'
+import { LeaseCalls } from '../../components/queue/consumer/lease-calls.ts'
 import { checkConsumerLimits, type ConsumerLimits } from '../../components/queue/options.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'

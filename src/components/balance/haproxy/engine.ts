@@ -20,7 +20,7 @@ import { makeTemporaryFolder, writeFile } from '../../../std/os/private-files.ts
 import { formatAddress } from '../../../std/net/address.ts'
 import type { Balancer, Endpoint, BalancerSettings, Target } from '../contract.ts'
 import { runProgram, findProgram, BalancerProcess } from '../balancer-process.ts'
-import { ReadinessProbe } from '../readiness.ts'
+import { ReadinessProbe } from '../readiness-probe.ts'
 import { watchersName } from '../watchers.ts'
 import { configuration } from './configuration.ts'
 import { RuntimeSocket, type Slot } from './runtime-socket.ts'

@@ -16,7 +16,7 @@ import { makeTemporaryFolder, publishFile, writeFile } from '../../../std/os/pri
 import type { Balancer, Endpoint, BalancerSettings, Target } from '../contract.ts'
 import { runProgram, findProgram, BalancerProcess, removeOnExit } from '../balancer-process.ts'
 import { configuration, reloadMarkerPath, upstream } from './configuration.ts'
-import { ReadinessProbe } from '../readiness.ts'
+import { ReadinessProbe } from '../readiness-probe.ts'
 
 /**
  * The length of two waits, in milliseconds. Before nginx reloads, responses ask clients to open new connections for

@@ -16,7 +16,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { digestOf } from '../../../std/hash.ts'
 import type { LogEntry } from '../contract.ts'
 import type { Offset } from './fetch.ts'
-import type { PartitionOffset } from './group-offsets.ts'
+import type { PartitionOffset } from './offset-mirror.ts'
 import { nameOf, noTopicId, type Partition } from './topics.ts'
 
 /** A placeholder offset that stands for the earliest offset that is available in the partition. */

@@ -2,7 +2,7 @@
 import type { Session } from '../../../connections/kafka/cluster.ts'
 import { groupBy } from '../../../std/collections/group-by.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { groupOffsets } from './group-offsets.ts'
+import { groupOffsets } from './offset-mirror.ts'
 import { offsetsOf, type Partition } from './topics.ts'
 
 export type Start = 'earliest' | 'latest' | { readonly time: number } | { readonly group: string }

@@ -20,7 +20,7 @@ import { fieldOf } from '../../../std/errors/thrown-values.ts'
 import type { LogEntry, LogMessage } from '../contract.ts'
 import { toLogMessage, nameInRocketmq } from './message.ts'
 import { laneOf, type Positions } from './positions.ts'
-import { RedeliveryHorizon } from './redelivery-watermark.ts'
+import { RedeliveryHorizon } from './redelivery-horizon.ts'
 
 const { Code } = definition
 

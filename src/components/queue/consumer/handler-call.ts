@@ -10,7 +10,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Lifetime } from '../../../std/async/lifetime.ts'
 import { withCancellation } from '../../../std/async/timeout.ts'
 import type { MessageHeaders, QueueLease } from '../contract.ts'
-import type { LaneItem } from './per-key-queues.ts'
+import type { QueuedItem } from './per-key-queues.ts'
 import type { Delivery } from '../message.ts'
 import type { StatusWriter } from '../status/status-writer.ts'
 
@@ -114,7 +114,7 @@ export class HandlerDelivery implements Delivery {
   readonly #call: HandlerCall
   readonly #statusWriter: StatusWriter | null
 
-  constructor(topic: string, lease: QueueLease, { message, value, attempts, statusWriter }: LaneItem, call: HandlerCall) {
+  constructor(topic: string, lease: QueueLease, { message, value, attempts, statusWriter }: QueuedItem, call: HandlerCall) {
     this.topic = topic
     this.group = lease.group
     this.partition = lease.partition

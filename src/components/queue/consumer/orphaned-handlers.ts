@@ -1,22 +1,22 @@
 /**
- * Tracks stragglers: handlers that are still running in this consumer after it has lost their partition. If the
- * consumer acquires that partition again, new deliveries for a straggler's key wait until the old handler has finished.
+ * Tracks orphans: handlers that are still running in this consumer after it has lost their partition. If the
+ * consumer acquires that partition again, new deliveries for an orphan's key wait until the old handler has finished.
  * The other keys are not delayed.
  */
 import { detach } from '../../../std/async/detach.ts'
 import type { QueueMessage } from '../contract.ts'
-import { itemsOf, type LaneBatch } from './per-key-queues.ts'
+import { itemsOf, type KeyBatch } from './per-key-queues.ts'
 
 const partitionedKeyOf = ({ partition, key }: QueueMessage): string => `${partition} ${key}`
 
-export class Stragglers {
+export class OrphanedHandlers {
   readonly #calls = new Map<string, Promise<void>>()
 
   get isEmpty(): boolean {
     return this.#calls.size === 0
   }
 
-  add(call: Promise<void>, taken: readonly LaneBatch[]): void {
+  add(call: Promise<void>, taken: readonly KeyBatch[]): void {
     const keys = itemsOf(taken).flatMap(({ message }) => (message.partition < 0 ? [] : [partitionedKeyOf(message)]))
     const ended = call.finally(() => {
       for (const key of keys) this.#calls.delete(key)
@@ -29,7 +29,7 @@ export class Stragglers {
    * Returns true if these messages must wait because a handler from an earlier, lost lease is still running for their
    * key. In that case, `resume` is called when that handler has finished.
    */
-  deferIfRunning({ items }: LaneBatch, resume: () => void): boolean {
+  deferIfRunning({ items }: KeyBatch, resume: () => void): boolean {
     const call = items[0] === undefined ? undefined : this.#calls.get(partitionedKeyOf(items[0].message))
     detach(call?.then(resume))
     return call !== undefined

@@ -30,11 +30,11 @@ import { isInstance } from '../../../std/errors/thrown-values.ts'
 import type { Startable, StartResult } from './dispatcher.ts'
 import { outageErrors, deathReasonOf, Unprocessable } from './handler-failure.ts'
 import { HandlerDelivery, HandlerCall } from './handler-call.ts'
-import { Handover } from './partition-handover.ts'
+import { PartitionHandover } from './partition-handover.ts'
 import { Prefetcher } from './prefetcher.ts'
 import { isFenced, type LeaseRenewal, startLeaseRenewal } from './lease-renewal.ts'
-import { type LaneItem, laneItemOf, itemsOf, KeyLanes, type LaneBatch, attemptCountsOf } from './per-key-queues.ts'
-import { LeaseCalls } from './retrying-lease-client.ts'
+import { type QueuedItem, queuedItemOf, itemsOf, PerKeyQueues, type KeyBatch, attemptCountsOf } from './per-key-queues.ts'
+import { LeaseCalls } from './lease-calls.ts'
 import type { PartitionConsumerOptions } from './partition-options.ts'
 import { statusWriterFor } from '../status/status-writer.ts'
 
@@ -43,20 +43,20 @@ const partitionLostError = (): HeadraceError =>
 
 export class PartitionConsumer implements Startable {
   readonly #options: PartitionConsumerOptions
-  readonly #lanes = new KeyLanes()
+  readonly #queues = new PerKeyQueues()
   readonly #prefetcher: Prefetcher
   /** A cancellation scope that ends when the consumer stops fetching messages and starting handlers for this partition. */
   readonly #fetchLifetime = new Lifetime()
   /** This `Lifetime` object is closed when the consumer loses its lease on the partition. */
   readonly #leaseLifetime = new Lifetime(partitionLostError)
-  readonly #running = new Map<Promise<void>, readonly LaneBatch[]>()
+  readonly #running = new Map<Promise<void>, readonly KeyBatch[]>()
   readonly #calls: LeaseCalls
   readonly #renewal: LeaseRenewal
   /** The number of attempts that failed because the inbox's database was unavailable, since the last successfully handled message. */
   #outageAttempts = 0
-  readonly #handover = new Handover({
+  readonly #handover = new PartitionHandover({
     runningCalls: () => [...this.#running.keys()],
-    hasReady: () => this.#lanes.hasReady,
+    hasReady: () => this.#queues.hasReady,
     isBusy: () => this.#options.dispatcher.isBusy,
     resume: () => this.#options.dispatcher.markReady(this),
     stop: () => this.stop(),
@@ -68,7 +68,7 @@ export class PartitionConsumer implements Startable {
     const stop = this.#fetchLifetime.signal
     const onLost = (): void => this.#markLost()
     this.#calls = new LeaseCalls({ lease, limits, random, stop, lost: this.#leaseLifetime.signal, onLost, onError })
-    this.#prefetcher = new Prefetcher({ lease, limits, prefetch, dispatcher, lanes: this.#lanes, calls: this.#calls, stop })
+    this.#prefetcher = new Prefetcher({ lease, limits, prefetch, dispatcher, queues: this.#queues, calls: this.#calls, stop })
     this.#renewal = startLeaseRenewal(lease, limits.leaseTtlMs, onLost, () => dispatcher.markReady(this))
     lease.lost.addEventListener('abort', onLost)
     if (lease.lost.aborted) onLost()
@@ -99,8 +99,8 @@ export class PartitionConsumer implements Startable {
     return {
       partition: lease.partition,
       epoch: lease.epoch,
-      held: this.#lanes.held,
-      parked: this.#lanes.parked,
+      held: this.#queues.held,
+      parked: this.#queues.parked,
       prefetch: this.#prefetcher.tuner.size,
     }
   }
@@ -159,10 +159,10 @@ export class PartitionConsumer implements Startable {
 
   start(): StartResult {
     if (this.isStopped || this.#handover.isDraining || !this.#renewal.isConfirmedHeld) return 'nothing'
-    const ready = this.#lanes.take(this.#options.limits.batch)
+    const ready = this.#queues.take(this.#options.limits.batch)
     if (ready.length === 0) return this.#prefetcher.reserve(this.#startReserved) ? 'running' : 'nothing'
     this.#prefetcher.markServed()
-    const taken = this.#options.stragglers.isEmpty ? ready : ready.filter((each) => !this.#parkIfBehindStraggler(each))
+    const taken = this.#options.orphans.isEmpty ? ready : ready.filter((each) => !this.#parkIfBehindOrphan(each))
     const running = taken.length === 0 ? null : this.#handle(taken)
     if (running === null) {
       this.#prefetcher.refill()
@@ -181,7 +181,7 @@ export class PartitionConsumer implements Startable {
   /** Starts a handler in the concurrency slot that was reserved during a fetch, or releases the slot if no handler can start. */
   readonly #startReserved = (): void => {
     const { dispatcher } = this.#options
-    if (dispatcher.paused || !this.#lanes.hasReady || this.start() !== 'running') dispatcher.releaseSlot()
+    if (dispatcher.paused || !this.#queues.hasReady || this.start() !== 'running') dispatcher.releaseSlot()
     dispatcher.markReady(this)
   }
 
@@ -199,7 +199,7 @@ export class PartitionConsumer implements Startable {
    * same time after which the lease of a dead consumer expires.
    */
   async #drain(): Promise<void> {
-    const { limits, engineLifetime, stragglers } = this.#options
+    const { limits, engineLifetime, orphans } = this.#options
     const drained = deferred<void>()
     detach(this.waitForHandlers().finally(drained.resolve))
     let cancel = (): void => {}
@@ -209,19 +209,19 @@ export class PartitionConsumer implements Startable {
     await drained.promise
     unregister()
     cancel()
-    for (const [call, taken] of this.#running) stragglers.add(call, taken)
+    for (const [call, taken] of this.#running) orphans.add(call, taken)
   }
 
-  #parkIfBehindStraggler(taken: LaneBatch): boolean {
-    const waits = this.#options.stragglers.deferIfRunning(taken, () => this.#resume(taken))
-    if (waits) this.#lanes.park(taken)
+  #parkIfBehindOrphan(taken: KeyBatch): boolean {
+    const waits = this.#options.orphans.deferIfRunning(taken, () => this.#resume(taken))
+    if (waits) this.#queues.park(taken)
     return waits
   }
 
   #admit(messages: readonly QueueMessage[]): void {
     const { topic, lease, limits } = this.#options
     const writerOptions = { ...limits, topic, group: lease.group, renewal: this.#renewal }
-    for (const message of messages) this.#lanes.push(laneItemOf(message, statusWriterFor(writerOptions, message)))
+    for (const message of messages) this.#queues.push(queuedItemOf(message, statusWriterFor(writerOptions, message)))
     this.#options.dispatcher.markReady(this)
   }
 
@@ -229,15 +229,15 @@ export class PartitionConsumer implements Startable {
    * Handles the given messages. Returns null if the handling finished synchronously, so that a synchronous handler does
    * not cost a promise.
    */
-  #handle(taken: readonly LaneBatch[]): Promise<void> | null {
+  #handle(taken: readonly KeyBatch[]): Promise<void> | null {
     const items = itemsOf(taken)
-    const [first] = items as [LaneItem]
+    const [first] = items as [QueuedItem]
     if (first.malformed !== null) return this.#deadLetter(taken, { code: 'message-malformed', message: first.malformed, attempts: 0 })
-    if (first.interrupted || first.crashes > 1) return this.#handleAfterCrash(taken as [LaneBatch], first)
+    if (first.interrupted || first.crashes > 1) return this.#handleAfterCrash(taken as [KeyBatch], first)
     return this.#callHandler(taken, items)
   }
 
-  #callHandler(taken: readonly LaneBatch[], items: readonly LaneItem[]): Promise<void> | null {
+  #callHandler(taken: readonly KeyBatch[], items: readonly QueuedItem[]): Promise<void> | null {
     const { limits, topic, lease, handler, engineLifetime } = this.#options
     const call = new HandlerCall(limits.handlerTimeoutMs, this.#leaseLifetime.signal, engineLifetime)
     let returned: unknown
@@ -257,9 +257,9 @@ export class PartitionConsumer implements Startable {
   }
 
   /** Handles a message that a consumer held when its process died. The message may have caused that crash. */
-  async #handleAfterCrash(taken: readonly [LaneBatch], item: LaneItem): Promise<void> {
+  async #handleAfterCrash(taken: readonly [KeyBatch], item: QueuedItem): Promise<void> {
     const { limits, dispatcher } = this.#options
-    const [laneBatch] = taken
+    const [keyBatch] = taken
     const counts = attemptCountsOf(item)
     // This message is known to cause the crashes only if the process also crashed while the message was retried alone, as a
     // suspect. In earlier crashes, the message may only have been waiting, or running concurrently with the real cause.
@@ -268,9 +268,9 @@ export class PartitionConsumer implements Startable {
       return this.#deadLetter(taken, { code: 'handler-died', message, attempts: counts.attempts })
     }
     const isSuspect = counts.crashes > 1
-    if (isSuspect && !dispatcher.admitSuspect(() => this.#resume(laneBatch))) return this.#lanes.park(laneBatch)
+    if (isSuspect && !dispatcher.admitSuspect(() => this.#resume(keyBatch))) return this.#queues.park(keyBatch)
     try {
-      if (item.interrupted && !(await this.#calls.retry(async () => this.#recordAttempts(laneBatch, item, counts)))) return
+      if (item.interrupted && !(await this.#calls.retry(async () => this.#recordAttempts(keyBatch, item, counts)))) return
       if (!this.isStopped) await this.#callHandler(taken, [item])
       // The next suspect may crash the process. That crash would also count against this message while it is unacknowledged.
       if (isSuspect) await this.#calls.flush()
@@ -283,7 +283,7 @@ export class PartitionConsumer implements Startable {
    * Completes messages whose handler has succeeded. Returns a promise for storing their results, or null if none of the
    * messages is tracked.
    */
-  #onHandled(call: HandlerCall, taken: readonly LaneBatch[], items: readonly LaneItem[], result: unknown): Promise<void> | null {
+  #onHandled(call: HandlerCall, taken: readonly KeyBatch[], items: readonly QueuedItem[], result: unknown): Promise<void> | null {
     call.end()
     this.#outageAttempts = 0
     this.#options.counts.handled += items.length
@@ -293,7 +293,7 @@ export class PartitionConsumer implements Startable {
     return null
   }
 
-  async #reportResult(taken: readonly LaneBatch[], items: readonly LaneItem[], result: unknown): Promise<void> {
+  async #reportResult(taken: readonly KeyBatch[], items: readonly QueuedItem[], result: unknown): Promise<void> {
     // If the handler processes several messages per call, its return value is not stored as the result of any of these messages.
     const messageResult = this.#options.limits.batch === 1 ? result : undefined
     const reportDone = (): Promise<unknown> =>
@@ -301,7 +301,7 @@ export class PartitionConsumer implements Startable {
     if (await this.#calls.retry(reportDone)) this.#finish(taken)
   }
 
-  async #onFailed(call: HandlerCall, taken: readonly LaneBatch[], items: readonly LaneItem[], error: unknown): Promise<void> {
+  async #onFailed(call: HandlerCall, taken: readonly KeyBatch[], items: readonly QueuedItem[], error: unknown): Promise<void> {
     call.end()
     const { limits, counts, random, lease } = this.#options
     if (this.isLost) return
@@ -314,16 +314,16 @@ export class PartitionConsumer implements Startable {
     // is released, and the other handlers may finish.
     if (this.isStopped && HeadraceError.is(error) && error.code === 'queue-closed') return items[0]?.statusWriter?.settled()
     if (HeadraceError.is(error) && outageErrors.has(error)) return this.#waitForDatabase(taken, error)
-    const [first] = items as [LaneItem]
+    const [first] = items as [QueuedItem]
     if (items.length > 1) {
       // It is unknown which message made the batch fail, so retry each message alone.
       for (const item of items) item.isIsolated = true
-      for (const each of taken) this.#lanes.putBack(each)
+      for (const each of taken) this.#queues.putBack(each)
       this.#options.dispatcher.markReady(this)
       return
     }
     first.attempts += 1
-    const [laneBatch] = taken as [LaneBatch]
+    const [keyBatch] = taken as [KeyBatch]
     if (isInstance(error, Unprocessable) || first.attempts > limits.retries)
       return this.#deadLetter(taken, deathReasonOf(error, first.attempts))
     counts.retried += 1
@@ -331,13 +331,13 @@ export class PartitionConsumer implements Startable {
     const pauseMs = backoffMs(first.attempts - 1, limits.retryBaseMs, limits.retryMaxMs, random)
     await first.statusWriter?.settled()
     if (this.#isShared) {
-      if (await this.#calls.retry(() => lease.putBack(first.message, first, Math.ceil(pauseMs)))) this.#removeFromLanes(taken)
+      if (await this.#calls.retry(() => lease.putBack(first.message, first, Math.ceil(pauseMs)))) this.#removeFromQueues(taken)
       return
     }
     // Do not wait here until the failed attempt is recorded. Only the next attempt of this message has to wait for that.
     const recorded = this.#calls.record(first)
-    this.#lanes.park(laneBatch)
-    this.#fetchLifetime.after(pauseMs, 'busy', () => recorded.then((isRecorded) => isRecorded && this.#resume(laneBatch)))
+    this.#queues.park(keyBatch)
+    this.#fetchLifetime.after(pauseMs, 'busy', () => recorded.then((isRecorded) => isRecorded && this.#resume(keyBatch)))
   }
 
   /**
@@ -345,10 +345,10 @@ export class PartitionConsumer implements Startable {
    * retries the messages. The handler's concurrency slot stays occupied during the backoff. Otherwise, the whole
    * backlog would be attempted against the unavailable database.
    */
-  async #waitForDatabase(taken: readonly LaneBatch[], error: HeadraceError): Promise<void> {
+  async #waitForDatabase(taken: readonly KeyBatch[], error: HeadraceError): Promise<void> {
     if (this.#outageAttempts === 0) this.#options.onError(error)
     if (!this.isStopped) await this.#calls.backOff(this.#outageAttempts++)
-    for (const each of taken) this.#lanes.putBack(each)
+    for (const each of taken) this.#queues.putBack(each)
     // Return the messages that have waited too long for a handler to the engine now. The periodic check for such messages
     // (`review`) would never find them waiting, because their next attempt would start immediately.
     if (!this.isStopped) this.#prefetcher.putBackOverdue()
@@ -359,42 +359,42 @@ export class PartitionConsumer implements Startable {
    * Records the attempt counts of a message in the engine. Returns false if the engine had to requeue the message to do
    * so, in which case the message will be redelivered.
    */
-  async #recordAttempts(taken: LaneBatch, item: LaneItem, counts: Tries): Promise<boolean> {
+  async #recordAttempts(taken: KeyBatch, item: QueuedItem, counts: Tries): Promise<boolean> {
     const isRetained = await this.#options.lease.record([{ message: item.message, ...counts }])
     Object.assign(item, counts, { interrupted: false })
-    if (!isRetained) this.#removeFromLanes([taken])
+    if (!isRetained) this.#removeFromQueues([taken])
     return isRetained
   }
 
-  #resume(taken: LaneBatch): void {
-    this.#lanes.resume(taken)
+  #resume(taken: KeyBatch): void {
+    this.#queues.resume(taken)
     this.#prefetcher.refill()
     this.#options.dispatcher.markReady(this)
   }
 
-  async #deadLetter(taken: readonly LaneBatch[], reason: DeathReason): Promise<void> {
+  async #deadLetter(taken: readonly KeyBatch[], reason: DeathReason): Promise<void> {
     const { lease, counts } = this.#options
-    const [{ items }] = taken as [LaneBatch]
-    const [{ message, statusWriter }] = items as [LaneItem]
+    const [{ items }] = taken as [KeyBatch]
+    const [{ message, statusWriter }] = items as [QueuedItem]
     if (statusWriter !== null && !(await this.#calls.retry(() => statusWriter.writeDead(reason)))) return
     if (!(await this.#calls.retry(() => lease.bury(message, reason)))) return
     counts.dead += 1
     this.#publishEvent('dead', 1, reason.code)
-    this.#removeFromLanes(taken)
+    this.#removeFromQueues(taken)
   }
 
-  #finish(taken: readonly LaneBatch[]): void {
+  #finish(taken: readonly KeyBatch[]): void {
     if (this.isLost) return
     this.#calls.acknowledge(taken.flatMap(({ items }) => items.map(({ message }) => message)))
-    this.#removeFromLanes(taken)
+    this.#removeFromQueues(taken)
   }
 
   /** Removes finished messages from memory, so that the next messages with the same keys can be handled. */
-  #removeFromLanes(taken: readonly LaneBatch[]): void {
+  #removeFromQueues(taken: readonly KeyBatch[]): void {
     const count = taken.reduce((sum, { items }) => sum + items.length, 0)
-    for (const each of taken) this.#lanes.finish(each)
+    for (const each of taken) this.#queues.finish(each)
     this.#prefetcher.tuner.recordHandled(count, performance.now())
-    if (this.#lanes.hasReady) this.#options.dispatcher.markReady(this)
+    if (this.#queues.hasReady) this.#options.dispatcher.markReady(this)
   }
 
   #publishEvent(

@@ -29,7 +29,7 @@ const drainMsMax = 1_000
  */
 const busyDrainMsMax = 5_000
 
-export class Handover {
+export class PartitionHandover {
   readonly #host: HandoverHost
   #drainingSince: number | null = null
   #isPostponed = false

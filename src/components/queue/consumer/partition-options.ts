@@ -5,7 +5,7 @@ import type { QueueLease, QueueTopic } from '../contract.ts'
 import type { Dispatcher } from './dispatcher.ts'
 import type { Delivery } from '../message.ts'
 import type { ConsumerLimits } from '../options.ts'
-import type { Stragglers } from './orphaned-handlers.ts'
+import type { OrphanedHandlers } from './orphaned-handlers.ts'
 
 export type BatchHandler = (deliveries: readonly Delivery[]) => unknown
 
@@ -26,7 +26,7 @@ export interface PartitionConsumerOptions {
   readonly handler: BatchHandler
   readonly dispatcher: Dispatcher
   readonly counts: ConsumerCounts
-  readonly stragglers: Stragglers
+  readonly orphans: OrphanedHandlers
   readonly random: () => number
   /**
    * A scope for timers, which ends when the queue engine has been closed. The consumer's timers are useless after that,

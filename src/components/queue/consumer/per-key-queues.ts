@@ -1,10 +1,10 @@
 /**
- * Holds a partition's messages that are waiting for the handler, in one queue per key. Such a queue is called a *lane*.
- * The messages of a lane are handled in order, and different lanes are handled concurrently. Each message without a key
- * gets a separate lane.
+ * Holds a partition's messages that are waiting for the handler, in one queue per key.
+ * The messages of a queue are handled in order, and different queues are handled concurrently. Each message without a key
+ * gets a separate queue.
  *
- * The states of a lane are ready → running → ready …, or running → waiting → ready if its first message failed. A
- * waiting lane does not block other lanes. The messages in waiting lanes are *parked*, and are counted separately.
+ * The states of a queue are ready → running → ready …, or running → waiting → ready if its first message failed. A
+ * waiting queue does not block other queues. The messages in waiting queues are *parked*, and are counted separately.
  *
  * A key that has failed is *suspect* until one of its messages succeeds on the first attempt. The messages of a suspect
  * key are passed to the handler alone, so that they cannot fail a batch with other keys.
@@ -14,7 +14,7 @@ import { Deque } from '../../../std/collections/deque.ts'
 import { parseMessageBody } from '../message.ts'
 import type { StatusWriter } from '../status/status-writer.ts'
 
-export interface LaneItem {
+export interface QueuedItem {
   readonly message: QueueMessage
   readonly value: unknown
   /** The reason why the message is malformed and cannot be handled, or null if the message is valid. */
@@ -34,7 +34,7 @@ export interface LaneItem {
   readonly statusWriter: StatusWriter | null
 }
 
-export function laneItemOf(message: QueueMessage, statusWriter: StatusWriter | null): LaneItem {
+export function queuedItemOf(message: QueueMessage, statusWriter: StatusWriter | null): QueuedItem {
   const parsed = parseMessageBody(message)
   const { attempts, crashes, interrupted } = message
   const [value, malformed] = 'value' in parsed ? [parsed.value, null] : [undefined, parsed.malformed]
@@ -42,30 +42,30 @@ export function laneItemOf(message: QueueMessage, statusWriter: StatusWriter | n
 }
 
 /** Returns the attempt and crash counts of a message, including an interrupted attempt that is not recorded yet. */
-export function attemptCountsOf({ attempts, crashes, interrupted }: LaneItem): Tries {
+export function attemptCountsOf({ attempts, crashes, interrupted }: QueuedItem): Tries {
   const died = interrupted ? 1 : 0
   return { attempts: attempts + died, crashes: crashes + died }
 }
 
-interface Lane {
+interface KeyQueue {
   readonly key: string
-  readonly items: Deque<LaneItem>
+  readonly items: Deque<QueuedItem>
   state: 'ready' | 'running' | 'waiting'
 }
 
 /** The messages of one key that are passed to one handler call. */
-export interface LaneBatch {
-  readonly lane: Lane
-  readonly items: LaneItem[]
+export interface KeyBatch {
+  readonly queue: KeyQueue
+  readonly items: QueuedItem[]
 }
 
-export function itemsOf(taken: readonly LaneBatch[]): readonly LaneItem[] {
+export function itemsOf(taken: readonly KeyBatch[]): readonly QueuedItem[] {
   const [first] = taken
   return taken.length === 1 && first !== undefined ? first.items : taken.flatMap(({ items }) => items)
 }
 
 /** Returns true if the message must be passed to the handler alone rather than in a batch. */
-const mustRunAlone = ({ isIsolated, interrupted, attempts, crashes, malformed }: LaneItem): boolean =>
+const mustRunAlone = ({ isIsolated, interrupted, attempts, crashes, malformed }: QueuedItem): boolean =>
   isIsolated || interrupted || attempts > 0 || crashes > 0 || malformed !== null
 
 /**
@@ -74,9 +74,9 @@ const mustRunAlone = ({ isIsolated, interrupted, attempts, crashes, malformed }:
  */
 const suspectsMax = 10_000
 
-export class KeyLanes {
-  readonly #lanes = new Map<string, Lane>()
-  readonly #ready = new Deque<Lane>()
+export class PerKeyQueues {
+  readonly #queues = new Map<string, KeyQueue>()
+  readonly #ready = new Deque<KeyQueue>()
   readonly #suspectKeys = new Set<string>()
   #held = 0
   #parked = 0
@@ -100,17 +100,17 @@ export class KeyLanes {
     return this.#ready.length > 0
   }
 
-  push(item: LaneItem): void {
+  push(item: QueuedItem): void {
     const { partition, position } = item.message
     const key = partition < 0 ? `${partition} ${position}` : item.message.key
     this.#held += 1
     this.#bodyCharacters += item.message.body.length
-    const existing = this.#lanes.get(key)
+    const existing = this.#queues.get(key)
     if (existing === undefined) {
-      const lane: Lane = { key, items: new Deque(), state: 'ready' }
-      lane.items.push(item)
-      this.#lanes.set(key, lane)
-      this.#ready.push(lane)
+      const queue: KeyQueue = { key, items: new Deque(), state: 'ready' }
+      queue.items.push(item)
+      this.#queues.set(key, queue)
+      this.#ready.push(queue)
       return
     }
     existing.items.push(item)
@@ -118,66 +118,66 @@ export class KeyLanes {
   }
 
   /** Takes up to `max` messages for one handler call. The messages may have several keys, and the messages of each key are in order. */
-  take(max: number): LaneBatch[] {
-    const taken: LaneBatch[] = []
+  take(max: number): KeyBatch[] {
+    const taken: KeyBatch[] = []
     for (let count = 0; count < max;) {
       const first = this.#ready.peek()
       const head = first?.items.peek()
       if (first === undefined || head === undefined) break
       const runsAlone = mustRunAlone(head) || this.#suspectKeys.has(first.key)
       if (runsAlone && count > 0) break
-      const lane = this.#ready.shift() as Lane
-      lane.state = 'running'
-      const items: LaneItem[] = []
-      for (let item = lane.items.peek(); item !== undefined && count < max; item = lane.items.peek()) {
+      const queue = this.#ready.shift() as KeyQueue
+      queue.state = 'running'
+      const items: QueuedItem[] = []
+      for (let item = queue.items.peek(); item !== undefined && count < max; item = queue.items.peek()) {
         if (count > 0 && mustRunAlone(item)) break
         items.push(item)
-        lane.items.shift()
+        queue.items.shift()
         count += 1
         if (runsAlone) break
       }
-      taken.push({ lane, items })
+      taken.push({ queue, items })
       if (runsAlone) break
     }
     return taken
   }
 
-  /** Removes finished messages from their key's in-memory queue (its lane). Returns true if that queue has more messages. */
-  finish({ lane, items }: LaneBatch): boolean {
+  /** Removes finished messages from their key's in-memory queue. Returns true if that queue has more messages. */
+  finish({ queue, items }: KeyBatch): boolean {
     this.#held -= items.length
     for (const { message } of items) this.#bodyCharacters -= message.body.length
     if (this.#suspectKeys.size > 0 && items.every(({ attempts, malformed }) => attempts === 0 && malformed === null))
-      this.#suspectKeys.delete(lane.key)
-    if (lane.items.length === 0) {
-      this.#lanes.delete(lane.key)
+      this.#suspectKeys.delete(queue.key)
+    if (queue.items.length === 0) {
+      this.#queues.delete(queue.key)
       return false
     }
-    this.#markReady(lane)
+    this.#markReady(queue)
     return true
   }
 
   /** Returns the messages to the front of their key's in-memory queue, and makes that queue ready for the handler immediately. */
-  putBack({ lane, items }: LaneBatch): void {
-    for (const item of items.reverse()) lane.items.unshift(item)
-    this.#markReady(lane)
+  putBack({ queue, items }: KeyBatch): void {
+    for (const item of items.reverse()) queue.items.unshift(item)
+    this.#markReady(queue)
   }
 
   /** Returns the messages to the front of their key's in-memory queue, and blocks that queue until `resume` is called. */
-  park({ lane, items }: LaneBatch): void {
-    this.#suspectKeys.add(lane.key)
+  park({ queue, items }: KeyBatch): void {
+    this.#suspectKeys.add(queue.key)
     if (this.#suspectKeys.size > suspectsMax) this.#suspectKeys.delete(this.#suspectKeys.values().next().value as string)
-    for (const item of items.reverse()) lane.items.unshift(item)
-    lane.state = 'waiting'
-    this.#parked += lane.items.length
+    for (const item of items.reverse()) queue.items.unshift(item)
+    queue.state = 'waiting'
+    this.#parked += queue.items.length
   }
 
-  resume({ lane }: LaneBatch): void {
-    this.#parked -= lane.items.length
-    this.#markReady(lane)
+  resume({ queue }: KeyBatch): void {
+    this.#parked -= queue.items.length
+    this.#markReady(queue)
   }
 
-  #markReady(lane: Lane): void {
-    lane.state = 'ready'
-    this.#ready.push(lane)
+  #markReady(queue: KeyQueue): void {
+    queue.state = 'ready'
+    this.#ready.push(queue)
   }
 }

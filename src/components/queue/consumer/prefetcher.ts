@@ -12,8 +12,8 @@ import { detach } from '../../../std/async/detach.ts'
 import { Wakeup } from '../../../std/async/wakeup.ts'
 import { type QueueLease, type QueueMessage, sharedPartition } from '../contract.ts'
 import type { Dispatcher } from './dispatcher.ts'
-import { type LaneItem, type KeyLanes, type LaneBatch, attemptCountsOf } from './per-key-queues.ts'
-import type { LeaseCalls } from './retrying-lease-client.ts'
+import { type QueuedItem, type PerKeyQueues, type KeyBatch, attemptCountsOf } from './per-key-queues.ts'
+import type { LeaseCalls } from './lease-calls.ts'
 import type { ConsumerLimits } from '../options.ts'
 import { PrefetchTuner } from './prefetch-tuner.ts'
 
@@ -23,7 +23,7 @@ export interface PrefetcherOptions {
   /** The number of messages to hold in memory. If undefined, the number is tuned automatically from measurements. */
   readonly prefetch: number | undefined
   readonly dispatcher: Dispatcher
-  readonly lanes: KeyLanes
+  readonly queues: PerKeyQueues
   readonly calls: LeaseCalls
   readonly stop: AbortSignal
 }
@@ -90,13 +90,13 @@ export class Prefetcher {
   }
 
   async run(admit: (messages: readonly QueueMessage[]) => void): Promise<void> {
-    const { lease, limits, dispatcher, lanes, calls, stop } = this.#options
+    const { lease, limits, dispatcher, queues, calls, stop } = this.#options
     let wasFull = false
     let isIdle = false
     for (let failures = 0; !stop.aborted;) {
       const isReserved = this.#releaseReservation !== null
       const capacity = isReserved ? limits.batch : this.#capacity
-      if (capacity <= 0 || lanes.parked >= limits.parkedMax || dispatcher.paused) {
+      if (capacity <= 0 || queues.parked >= limits.parkedMax || dispatcher.paused) {
         this.#waitingSince = performance.now()
         this.#endReservation(false)
         await this.#wakeup.wait({ signal: stop })
@@ -116,9 +116,9 @@ export class Prefetcher {
         // Record how long the fetch took, and whether the handlers ran out of messages during it. Do so only if the previous
         // fetch returned as many messages as it requested. Otherwise this fetch may have waited for new messages to be published,
         // which would distort both measurements.
-        if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, lanes.held === 0)
+        if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, queues.held === 0)
         wasFull = messages.length === capacity && !isReserved
-        isIdle = messages.length === 0 && lanes.held === 0
+        isIdle = messages.length === 0 && queues.held === 0
         failures = 0
         if (messages.length > 0) admit(messages)
         if (isReserved) this.#endReservation(messages.length > 0)
@@ -189,18 +189,18 @@ export class Prefetcher {
   }
 
   #widen(now: number): void {
-    const { lanes, limits, prefetch, dispatcher } = this.#options
-    if (lanes.held <= this.tuner.size / 2) this.#widenedSize = 0
-    if (prefetch !== undefined || lanes.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
+    const { queues, limits, prefetch, dispatcher } = this.#options
+    if (queues.held <= this.tuner.size / 2) this.#widenedSize = 0
+    if (prefetch !== undefined || queues.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
     // A fetch starts only when half of the prefetch buffer is free, so the buffer's size must be at least twice the number of
     // buffered messages. Enlarge the buffer to four times that number.
-    this.#widenedSize = Math.min(limits.prefetchMax, lanes.held * 4)
+    this.#widenedSize = Math.min(limits.prefetchMax, queues.held * 4)
     this.refill()
   }
 
   #putBackStalled(now: number): void {
-    const { lanes, dispatcher } = this.#options
-    this.#unservedSince = lanes.hasReady && dispatcher.isBusy ? (this.#unservedSince ?? now) : null
+    const { queues, dispatcher } = this.#options
+    this.#unservedSince = queues.hasReady && dispatcher.isBusy ? (this.#unservedSince ?? now) : null
     if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
     this.#onDemandSince = this.#unservedSince
     this.interrupt()
@@ -210,21 +210,21 @@ export class Prefetcher {
     this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
   }
 
-  #putBackWaiting(shouldPutBack: (item: LaneItem) => boolean): void {
-    const { lanes, calls } = this.#options
-    const waiting: LaneBatch[] = []
-    while (lanes.hasReady) waiting.push(...lanes.take(1))
+  #putBackWaiting(shouldPutBack: (item: QueuedItem) => boolean): void {
+    const { queues, calls } = this.#options
+    const waiting: KeyBatch[] = []
+    while (queues.hasReady) waiting.push(...queues.take(1))
     for (const taken of waiting) {
       if (taken.items.every(shouldPutBack)) detach(calls.track(this.#putBack(taken)))
-      else lanes.putBack(taken)
+      else queues.putBack(taken)
     }
   }
 
-  async #putBack(taken: LaneBatch): Promise<void> {
-    const { lease, lanes, calls } = this.#options
-    const [item] = taken.items as [LaneItem]
+  async #putBack(taken: KeyBatch): Promise<void> {
+    const { lease, queues, calls } = this.#options
+    const [item] = taken.items as [QueuedItem]
     await calls.retry(() => lease.putBack(item.message, attemptCountsOf(item), 0))
-    lanes.finish(taken)
+    queues.finish(taken)
     this.refill()
   }
 
@@ -236,10 +236,10 @@ export class Prefetcher {
    * With slow handlers, no messages wait, and a single free handler slot justifies a fetch.
    */
   get #capacity(): number {
-    const { lanes, limits } = this.#options
+    const { queues, limits } = this.#options
     if (this.#onDemandSince !== null) return 0
-    const size = Math.max(this.tuner.size, lanes.bodyCharacters < limits.prefetchBytesMax ? this.#widenedSize : 0)
-    const capacity = Math.min(size - lanes.held, takeMessagesMax)
+    const size = Math.max(this.tuner.size, queues.bodyCharacters < limits.prefetchBytesMax ? this.#widenedSize : 0)
+    const capacity = Math.min(size - queues.held, takeMessagesMax)
     const worthTaking = this.#isShared ? Math.max(1, (size - this.#prefetchMin) / 2) : size / 2
     return capacity >= Math.min(worthTaking, takeMessagesMax) ? capacity : 0
   }

@@ -13,7 +13,7 @@ import { publish } from '../../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../../std/errors/errors.ts'
 import { isCausedBy } from '../contract.ts'
 import type { FeedItem } from './feed-contract.ts'
-import { invalidHeadersError, parseHeaders, type RelaySender, type SendResult, toRefusedItem } from './relay-publisher.ts'
+import { invalidHeadersError, parseHeaders, type RelaySender, type SendResult, toRefusedItem } from './relay-appender.ts'
 
 /** The size limit of a page. A page of any size could outlast the log's transaction timeout on every attempt. */
 const pageBytesMax = 4 * 1024 ** 2

@@ -17,7 +17,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { digestOf } from '../../../std/hash.ts'
 import { LogPublisher, type Receipts } from './log-publisher.ts'
 import type { OutboxFeed, OutboxItem } from './outbox-feed.ts'
-import { type SendResult, toRefusedItem } from './relay-publisher.ts'
+import { type SendResult, toRefusedItem } from './relay-appender.ts'
 
 export class OutboxLogPublisher extends LogPublisher<OutboxItem> {
   readonly #engine: LogEngine

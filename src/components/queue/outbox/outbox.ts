@@ -25,7 +25,7 @@ import { newMessage, type PublishOptions } from '../message.ts'
 import { queueLimitTable } from '../options.ts'
 import { OutboxFeed, type OutboxItem, outboxTable as table } from './outbox-feed.ts'
 import { OutboxLogPublisher } from './outbox-log-publisher.ts'
-import { RelayAppender } from './relay-publisher.ts'
+import { RelayAppender } from './relay-appender.ts'
 import { Relay } from './relay.ts'
 import { outboxTables } from '../../../connections/user-tables/inbox-outbox.ts'
 

@@ -21,7 +21,7 @@ import { endOfTurn } from '../../../std/async/coalescer.ts'
 import { Wakeup } from '../../../std/async/wakeup.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
 import type { Feed, FeedItem, RefusedItem } from './feed-contract.ts'
-import type { RelaySender } from './relay-publisher.ts'
+import type { RelaySender } from './relay-appender.ts'
 
 /** Receives the problems that a relay reports. The methods must not throw. */
 export interface RelayListener {

@@ -9,7 +9,7 @@ import { type Appended, type NewMessage, queueClosed } from '../contract.ts'
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import type { QueueClient } from './client.ts'
-import { Sequencer } from './delivery-order-sequencer.ts'
+import { Sequencer } from './sequencer.ts'
 import { appendedOf, messageToRow } from './rows.ts'
 
 interface AppendCall {

@@ -24,7 +24,7 @@ import { queueClosed } from '../contract.ts'
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { leaseLostSqlState, queueTables, sharedQueueTables } from './sql.ts'
 import { firstFormatVersion, queueSetUpLocks, setUpBlockedSqlState } from './upgrade.ts'
-import { Watchers } from './notification-waiters.ts'
+import { NotificationWaiters } from './notification-waiters.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export interface QueueClientOptions extends PoolerOptions {
@@ -66,7 +66,7 @@ export class QueueClient {
   readonly #options: QueueClientOptions
   readonly #lifetime = new Lifetime(queueClosed)
   readonly #upgrading = new AbortController()
-  readonly #watchers: Watchers
+  readonly #waiters: NotificationWaiters
   /** Both pools are created on first use. The TLS certificates are read at that time. */
   #callPool: ConnectionPool | null = null
   #listenPool: ConnectionPool | null = null
@@ -84,7 +84,7 @@ export class QueueClient {
       return this.#listenPool.acquire()
     }
     const delivery = { pooler: options.pooler, send: async (text: string) => (await this.#execute(text, null)).rows }
-    this.#watchers = new Watchers(this.#lifetime, options.timeoutMs, acquire, delivery)
+    this.#waiters = new NotificationWaiters(this.#lifetime, options.timeoutMs, acquire, delivery)
   }
 
   get closed(): boolean {
@@ -155,10 +155,10 @@ export class QueueClient {
 
   /**
    * Calls `wake` whenever PostgreSQL sends a notification for `place`, a string that identifies a partition or a
-   * message's status. See `Watchers.watch`.
+   * message's status. See `NotificationWaiters.watch`.
    */
   watch(place: string, wake: () => void): Promise<() => void> {
-    return this.#watchers.watch(place, wake)
+    return this.#waiters.watch(place, wake)
   }
 
   endUpgrade(): void {

@@ -9,7 +9,7 @@ import type { PostgresConnection } from '../../../connections/postgres/connectio
 import type { Lifetime } from '../../../std/async/lifetime.ts'
 import { queueChannel } from './sql.ts'
 
-export class Watchers {
+export class NotificationWaiters {
   readonly #listener: PostgresListener
   readonly #waiting = new Map<string, Set<() => void>>()
 

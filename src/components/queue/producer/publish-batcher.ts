@@ -1,13 +1,13 @@
 /**
- * An append lane sends the messages of some of a topic's partitions to the engine, one call at a time. Messages that
- * arrive during a call are sent with the next call. An idle lane adds no delay, and a busy lane collects larger
+ * A batcher sends the messages of some of a topic's partitions to the engine, one call at a time. Messages that
+ * arrive during a call are sent with the next call. An idle batcher adds no delay, and a busy batcher collects larger
  * batches.
  *
- * After a transient failure, the lane retries the call with the same messages in the same order, before it sends any
+ * After a transient failure, the batcher retries the call with the same messages in the same order, before it sends any
  * later message of those partitions. A retry therefore never reorders messages. If the failed call did store some
  * messages, the engine or the consumer's inbox detects the duplicates by their ids.
  *
- * With `onFull: 'wait'`, the timeout of a pending message restarts whenever the engine stores any message of the lane.
+ * With `onFull: 'wait'`, the timeout of a pending message restarts whenever the engine stores any message of the batcher.
  * If the pending message's partition is full, its timeout restarts only when a message of that partition is stored.
  */
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
@@ -24,7 +24,7 @@ export type OnFull = 'refuse' | 'wait'
 
 export type AppendTarget = Pick<QueueTopic, 'name' | 'partitions' | 'append'>
 
-export class AppendLane {
+export class PublishBatcher {
   readonly #topic: AppendTarget
   readonly #limits: QueueLimits
   readonly #onFull: OnFull

@@ -42,7 +42,7 @@ export interface ForwardedMessage {
   readonly reroute?: () => boolean
 }
 
-export class Forwarder {
+export class MessageForwarder {
   readonly #host: BrokerContext
   readonly #channel: Channel
   readonly #lifetime: Lifetime

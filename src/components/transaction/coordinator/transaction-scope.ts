@@ -6,7 +6,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Transaction } from '../coordinator-contract.ts'
-import type { OpenTransaction } from './global-transaction.ts'
+import type { OpenTransaction } from './open-transaction.ts'
 
 /** The savepoints inside which the current code is running. All transactions in the process share this storage. */
 const enclosingSavepoints = new AsyncLocalStorage<readonly symbol[]>()

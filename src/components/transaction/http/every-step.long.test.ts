@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { onTestFinished, test } from 'vitest'
 import { injectAtEveryStep, type Fault } from '../../../../test/support/every-step.ts'
-import { settleAllOrThrow } from '../orchestrator/run-executor.ts'
+import { settleAllOrThrow } from '../orchestrator/owned-run.ts'
 import { createHttpClient } from './client.ts'
 
 const faults: Fault[] = ['close', 'abort', 'cut', 'silence', 'silence-and-close']

@@ -8,7 +8,7 @@ import { runNamePattern } from './log-contract.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 import { checkNames } from '../../../std/options/bounds.ts'
 import type { RunError, RunState } from './journal.ts'
-import type { OwnedRun } from './run-executor.ts'
+import type { OwnedRun } from './owned-run.ts'
 
 export type RunKind = 'saga' | 'tcc' | 'three-phase'
 

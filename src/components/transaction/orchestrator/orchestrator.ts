@@ -30,7 +30,7 @@ import { isInstance } from '../../../std/errors/thrown-values.ts'
 import { Semaphore } from '../../../std/async/semaphore.ts'
 import { combineSignals } from '../combine-signals.ts'
 import { RunCountPublisher } from './run-count-publisher.ts'
-import { RunClaims } from './run-claim-scheduler.ts'
+import { RunClaimScheduler } from './run-claim-scheduler.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
 import { parkedRunSource, redriveRun } from './inspect.ts'
 import { newRun } from './new-run.ts'
@@ -39,7 +39,7 @@ import type { Orchestrator, OrchestratorOptions, RunEnd, RunView, StartedRun, Wa
 import { Ownership } from './ownership.ts'
 import { errorOf, namesOf, viewOf } from './run-view.ts'
 import { ParkRun, type RunError, runError, RunLeft, RunState } from './journal.ts'
-import { OwnedRun, type RunDependencies } from './run-executor.ts'
+import { OwnedRun, type RunDependencies } from './owned-run.ts'
 import { Waiters } from './waiters.ts'
 
 const listMax = 1_000
@@ -75,7 +75,7 @@ class LogOrchestrator implements Orchestrator {
   readonly #slots: Semaphore
   readonly #runCounts: RunCountPublisher
   readonly #entries = new Map<string, RunEntry>()
-  readonly #claims: RunClaims
+  readonly #claimScheduler: RunClaimScheduler
   readonly #wakeup = new Wakeup()
   /** Ends when `close()` is called. No new call is started after that. */
   readonly #lifetime = new Lifetime(closedError)
@@ -107,7 +107,7 @@ class LogOrchestrator implements Orchestrator {
       this.#publishEvent(run, 'claimed', null)
       this.#acceptRun(run)
     }
-    this.#claims = new RunClaims({
+    this.#claimScheduler = new RunClaimScheduler({
       owner,
       names,
       log,
@@ -268,13 +268,13 @@ class LogOrchestrator implements Orchestrator {
     for (let failures = 0; !signal.aborted;) {
       // Run the polls concurrently and independently. A saga log that refuses writes may still be able to report which runs have ended.
       const polls = await Promise.allSettled([
-        this.#isWorker && this.#claims.poll(),
+        this.#isWorker && this.#claimScheduler.poll(),
         this.#waiters.poll((id) => this.#entries.has(id)),
         this.#runCounts.publishIfDue(this.#log, this.#clock.now()),
       ])
       failures = polls.some(({ status }) => status === 'rejected') ? failures + 1 : 0
       const mayHaveMore = polls[0].status === 'fulfilled' && polls[0].value
-      const idleMs = Math.min(pollMs * (0.75 + this.#random() / 2), this.#claims.untilSweepMs)
+      const idleMs = Math.min(pollMs * (0.75 + this.#random() / 2), this.#claimScheduler.untilSweepMs)
       if (failures > 0) await pause(backoffMs(failures - 1, logRetryBaseMs, logRetryMaxMs, this.#random), signal)
       else await this.#wakeup.wait({ signal, ms: mayHaveMore ? 0 : idleMs, pause })
     }
@@ -292,7 +292,7 @@ class LogOrchestrator implements Orchestrator {
 
   #scheduleSweep(): void {
     if (!this.#isWorker) return
-    this.#claims.scheduleSweep()
+    this.#claimScheduler.scheduleSweep()
     this.wake()
   }
 
@@ -333,7 +333,7 @@ class LogOrchestrator implements Orchestrator {
       // this run.
       if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
       if (hasSlot) this.#slots.release()
-      if (this.#claims.canClaimMore) this.wake()
+      if (this.#claimScheduler.canClaimMore) this.wake()
     }
   }
 
@@ -342,7 +342,7 @@ class LogOrchestrator implements Orchestrator {
     if (definition === undefined) return
     // Wait for any sweep in flight. A sweep reclaims the runs that the saga log has already assigned to this process. It could
     // claim this run again under a higher epoch, which would abort the run in the middle of its first call.
-    if (this.#claims.sweeping !== null) await withAbort(this.#claims.sweeping, entry.abortController.signal)
+    if (this.#claimScheduler.sweeping !== null) await withAbort(this.#claimScheduler.sweeping, entry.abortController.signal)
     const records = stored.records === 0 ? [] : await this.#log.records(stored.id)
     if (entry.abortController.signal.aborted) throw new RunLeft('closing')
     let run: OwnedRun
@@ -378,7 +378,7 @@ class LogOrchestrator implements Orchestrator {
   }
 
   #onRunEnded(stored: StoredRun, status: 'completed' | 'undone' | 'parked', error: RunError | null): void {
-    this.#claims.recordRunEnded()
+    this.#claimScheduler.recordRunEnded()
     this.#waiters.notify({ ...stored, status, owner: '', error: error === null ? null : JSON.stringify(error) })
     this.#publishEvent(stored, status, error?.code ?? null, Math.max(0, Date.now() - stored.startedAt))
     if (status !== 'parked' || error === null) return

@@ -15,7 +15,7 @@ import type { TransactionClock } from '../clock.ts'
 import type { SagaLog, StoredRun } from './log-contract.ts'
 import type { OrchestratorLimits } from './options.ts'
 
-export interface RunClaimsDependencies {
+export interface RunClaimSchedulerDependencies {
   readonly owner: string
   readonly names: readonly string[]
   readonly log: SagaLog
@@ -29,8 +29,8 @@ export interface RunClaimsDependencies {
   readonly onClaimed: (run: StoredRun) => void
 }
 
-export class RunClaims {
-  readonly #dependencies: RunClaimsDependencies
+export class RunClaimScheduler {
+  readonly #dependencies: RunClaimSchedulerDependencies
   #sweepAt = Number.POSITIVE_INFINITY
   #sweeping: Promise<unknown> | null = null
   #sweepAttempts = 0
@@ -39,7 +39,7 @@ export class RunClaims {
   /** True if this process last asked the saga log for unassigned runs and got as many as it requested, so more such runs may be waiting. */
   #mayBeMore = false
 
-  constructor(dependencies: RunClaimsDependencies) {
+  constructor(dependencies: RunClaimSchedulerDependencies) {
     this.#dependencies = dependencies
   }
 

@@ -21,7 +21,7 @@ import type { RunDefinition } from './definition.ts'
 import { createOrchestrator } from './orchestrator.ts'
 import type { Orchestrator } from './orchestrator-contract.ts'
 import { RunState, StepRefused } from './journal.ts'
-import type { CallContext } from './run-executor.ts'
+import type { CallContext } from './owned-run.ts'
 import { defineSaga } from '../saga/saga.ts'
 
 /** A simulated history that takes longer than this virtual time is assumed to be stuck in a loop. */

@@ -38,7 +38,7 @@ import {
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { Coalescer } from '../../../std/async/coalescer.ts'
-import { LogTransactions } from './saga-log-transaction-runner.ts'
+import { LogTransactions } from './log-transactions.ts'
 
 export interface ParticipantSagaLogOptions {
   /**

@@ -33,7 +33,7 @@ import { type Plan, planCommit, type Protocol } from './commit-protocol-planner.
 import type { Registrations } from './registrations.ts'
 import type { UnconfirmedCommits } from './unconfirmed-commits.ts'
 import type { Deployment } from './deployment-databases.ts'
-import type { Failure, StatsCollector } from './stats.ts'
+import type { Failure, StatsCollector } from './stats-collector.ts'
 
 /** The objects that the coordinator shares with all of its transactions. */
 export interface TransactionDependencies {

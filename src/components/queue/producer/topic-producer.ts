@@ -1,19 +1,19 @@
 /**
  * Publishes the messages of one topic in order, with automatic batching and with limits on the messages in flight.
  *
- * A topic has a few parallel senders, called append lanes (`publish-batcher.ts`), each of which sends one batch at a time.
- * Each partition belongs to one lane. Messages that exceed the in-flight limits wait in a single backlog. When capacity
+ * A topic has a few batchers (`publish-batcher.ts`), each of which sends one batch at a time.
+ * Each partition belongs to one batcher. Messages that exceed the in-flight limits wait in a single backlog. When capacity
  * becomes free, as many messages as fit are admitted synchronously and in order. No waiter has to be woken, so no
  * wake-up can be lost, and no message overtakes another.
  *
  * A single timer, set for the oldest message, rejects the messages that have timed out, whether they are in the backlog
- * or in a lane. The timeout of the messages in the backlog restarts whenever any lane makes progress.
+ * or in a batcher. The timeout of the messages in the backlog restarts whenever any batcher makes progress.
  */
 import { ioTimeout } from '../../../std/async/io-timeout.ts'
 import { Deque } from '../../../std/collections/deque.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
-import { AppendLane, type OnFull, type AppendTarget } from './publish-batcher.ts'
+import { PublishBatcher, type OnFull, type AppendTarget } from './publish-batcher.ts'
 import { fullRetryAfterMs, type NewMessage, queueClosed } from '../contract.ts'
 import type { QueueLimits } from '../options.ts'
 import { lowestPartition } from '../partition.ts'
@@ -30,7 +30,7 @@ export class TopicProducer {
   readonly #topic: AppendTarget
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
-  readonly #lanes: AppendLane[]
+  readonly #batchers: PublishBatcher[]
   readonly #lifetime = new Lifetime(queueClosed)
   /** The messages that are waiting for capacity. May also contain aborted messages that have not been removed yet. */
   #backlog = new Deque<PendingMessage>()
@@ -49,7 +49,7 @@ export class TopicProducer {
     this.#topic = topic
     this.#limits = limits
     this.#onFull = onFull
-    this.#lanes = Array.from({ length: Math.min(limits.appendLanes, topic.partitions) }, () => new AppendLane(topic, limits, onFull))
+    this.#batchers = Array.from({ length: Math.min(limits.appendLanes, topic.partitions) }, () => new PublishBatcher(topic, limits, onFull))
   }
 
   get inFlight(): number {
@@ -76,7 +76,7 @@ export class TopicProducer {
   close(): Promise<void> {
     return this.#lifetime.close(() => {
       for (const pending of [...this.#backlog]) pending.reject(queueClosed())
-      return Promise.all(this.#lanes.map((lane) => lane.close()))
+      return Promise.all(this.#batchers.map((batcher) => batcher.close()))
     })
   }
 
@@ -98,7 +98,7 @@ export class TopicProducer {
   readonly #onAbort = ({ target }: Event): void => {
     const signal = target as AbortSignal
     for (const pending of this.#bySignal.get(signal) ?? []) pending.reject(signal.reason)
-    for (const lane of this.#lanes) lane.onCancelled()
+    for (const batcher of this.#batchers) batcher.onCancelled()
   }
 
   /**
@@ -117,7 +117,10 @@ export class TopicProducer {
   }
 
   #backlogDeadline(pending: PendingMessage | undefined): number {
-    return this.#lanes.reduce((latest, lane) => Math.max(latest, lane.extendedDeadline), pending?.deadline ?? Number.POSITIVE_INFINITY)
+    return this.#batchers.reduce(
+      (latest, batcher) => Math.max(latest, batcher.extendedDeadline),
+      pending?.deadline ?? Number.POSITIVE_INFINITY,
+    )
   }
 
   #fits({ bytes }: PendingMessage): boolean {
@@ -130,11 +133,11 @@ export class TopicProducer {
     pending.isAdmitted = true
     this.#inFlight += 1
     this.#inFlightBytes += pending.bytes
-    this.#laneOf(pending).push(pending)
+    this.#batcherOf(pending).push(pending)
   }
 
-  #laneOf({ message }: PendingMessage): AppendLane {
-    return this.#lanes[(message.partition - lowestPartition) % this.#lanes.length] as AppendLane
+  #batcherOf({ message }: PendingMessage): PublishBatcher {
+    return this.#batchers[(message.partition - lowestPartition) % this.#batchers.length] as PublishBatcher
   }
 
   readonly #onSettled = (pending: PendingMessage): void => {
@@ -154,7 +157,7 @@ export class TopicProducer {
       this.#backlog.shift()
       if (first.isSettled) continue
       this.#countWaiting(first, -1)
-      if (!this.#laneOf(first).isFull(first.message.partition)) first.deadline = this.#backlogDeadline(first)
+      if (!this.#batcherOf(first).isFull(first.message.partition)) first.deadline = this.#backlogDeadline(first)
       this.#admit(first)
     }
     // Remove the rejected messages from the producer's backlog when they make up more than half of it. Otherwise, aborted
@@ -171,8 +174,8 @@ export class TopicProducer {
     // go to backlog messages that have already timed out.
     for (let first = this.#backlog.peek(); first !== undefined && this.#backlogDeadline(first) <= now; first = this.#backlog.peek())
       first.reject(publishTimeoutError(this.#topic.name, this.#limits.publishTimeoutMs))
-    for (const lane of this.#lanes) lane.expire(now)
-    const next = Math.min(this.#backlogDeadline(this.#backlog.peek()), ...this.#lanes.map((lane) => lane.nextDeadline))
+    for (const batcher of this.#batchers) batcher.expire(now)
+    const next = Math.min(this.#backlogDeadline(this.#backlog.peek()), ...this.#batchers.map((batcher) => batcher.nextDeadline))
     this.#cancelTimeout = next === Number.POSITIVE_INFINITY ? null : ioTimeout(Math.max(1, next - performance.now()), this.#expire)
   }
 }

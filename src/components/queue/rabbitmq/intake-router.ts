@@ -16,7 +16,7 @@ import { Lifetime } from '../../../std/async/lifetime.ts'
 import { partitionName } from '../contract.ts'
 import { brokerCall, closeChannel, openChannel, flushAcknowledgements } from './channel-calls.ts'
 import { rejectEvicted } from './evicted-messages.ts'
-import { type ForwardedMessage, Forwarder } from './message-forwarder.ts'
+import { type ForwardedMessage, MessageForwarder } from './message-forwarder.ts'
 import type { LeaseHost } from './leases/lease.ts'
 import type { Outgoing } from './publishing/publisher.ts'
 import { declareEvicted, exchangeName, intakeName, intakePrefetch, queuePrefix } from './topology.ts'
@@ -78,7 +78,7 @@ export class IntakeRouter {
     session.onClose(ended.resolve)
     channel.on('close', () => session.end())
     const unregister = this.#lifetime.onClose(() => session.end())
-    const forwarder = new Forwarder(this.#host, channel, session)
+    const forwarder = new MessageForwarder(this.#host, channel, session)
     const forward = (raw: ConsumeMessage): void => forwarder.add({ raw, ...this.#nextHop(raw, route) })
     const route = (raw: ConsumeMessage): void => {
       if (!session.isClosed && !dueBuffer.tryAdd(raw)) forward(raw)

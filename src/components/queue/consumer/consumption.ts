@@ -13,12 +13,12 @@ import { Lifetime } from '../../../std/async/lifetime.ts'
 import { timedOut, withTimeout } from '../../../std/async/timeout.ts'
 import { untilNextTickMs } from '../../../std/async/aligned-timer.ts'
 import { Dispatcher } from './dispatcher.ts'
-import { engineBackoff } from './retrying-lease-client.ts'
+import { engineBackoff } from './lease-calls.ts'
 import { type ConsumerLimits, consumerLimitTable } from '../options.ts'
 import { PartitionConsumer } from './partition-consumer.ts'
 import type { BatchHandler, ConsumerCounts } from './partition-options.ts'
 import { PartitionAssignment } from './partition-assignment.ts'
-import { Stragglers } from './orphaned-handlers.ts'
+import { OrphanedHandlers } from './orphaned-handlers.ts'
 
 export interface ConsumptionStats extends Readonly<ConsumerCounts> {
   readonly paused: boolean
@@ -53,7 +53,7 @@ export class Consumption implements AsyncDisposable {
   readonly #dispatcher: Dispatcher
   readonly #counts: ConsumerCounts = { handled: 0, retried: 0, dead: 0, lost: 0 }
   readonly #partitionConsumers = new Set<PartitionConsumer>()
-  readonly #stragglers = new Stragglers()
+  readonly #orphans = new OrphanedHandlers()
   readonly #lifetime = new Lifetime()
   /** Resolves when the consumer is closed and all of its handlers have finished. */
   readonly ended: Promise<void>
@@ -222,7 +222,7 @@ export class Consumption implements AsyncDisposable {
       handler,
       dispatcher: this.#dispatcher,
       counts: this.#counts,
-      stragglers: this.#stragglers,
+      orphans: this.#orphans,
       random,
       engineLifetime,
       onError,

@@ -7,7 +7,7 @@ import { deferred } from '../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { checkQueueLimits } from '../options.ts'
 import { allPartitions } from '../partition.ts'
-import { type Published, TopicProducer } from './producer.ts'
+import { type Published, TopicProducer } from './topic-producer.ts'
 
 /** Creates a fake topic whose appends stay pending until the test calls `respond()`. */
 function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent: string[]; respond(): void } {

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { MessagePosition, QueueLease } from '../contract.ts'
-import { LeaseCalls } from './retrying-lease-client.ts'
+import { LeaseCalls } from './lease-calls.ts'
 import type { ConsumerLimits } from '../options.ts'
 
 it('retries an acknowledgement a limited number of times in a drain, with no extra attempts for concurrent ones', async () => {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { type ReceiveResult, RedeliveryHorizon } from './redelivery-watermark.ts'
+import { type ReceiveResult, RedeliveryHorizon } from './redelivery-horizon.ts'
 
 const empty: ReceiveResult = { startedAt: 100_000, busy: new Set(), ages: new Map(), hadCapacity: true }
 
