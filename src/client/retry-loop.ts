@@ -9,17 +9,17 @@
  * - **timed out**: the node is slow or hangs. The request is retried on a node that appears faster. The first timed-out
  *   attempt keeps running concurrently with the later attempts, because a new attempt starts a query from the beginning,
  *   and puts a command at the end of the waiting room. An attempt also keeps running if its node has become unresponsive
- *   (see `unresponsive-nodes.ts`). Sending such concurrent attempts is called hedging.
+ *   (see `unresponsive-node-detector.ts`). Sending such concurrent attempts is called hedging.
  * - **failed**: the node cannot work or is unreachable. The node enters a cooldown, and the request is retried on
  *   another node. This retry does not use the budget, because a failed node receives only one probe request at a time.
  */
 import { backoffMs, pause } from '../std/async/backoff.ts'
 import { sendRequest, type Fetch, type InFlightRequest, type Reply } from './single-request.ts'
 import { Deadline } from './deadline.ts'
-import { type Clock, type Node, NodeSelector, platformClock } from './node-selection.ts'
+import { type Clock, type Node, NodeSelector, platformClock } from './node-selector.ts'
 import { isGatewayStatus, isServed, mayHaveApplied, problemOf } from './problem-document.ts'
 import { RetryBudget } from './retry-budget.ts'
-import { type HealthCheck, UnresponsiveNodeDetector, type WatchedRequest, waitingMsMax } from './unresponsive-nodes.ts'
+import { type HealthCheck, UnresponsiveNodeDetector, type WatchedRequest, waitingMsMax } from './unresponsive-node-detector.ts'
 
 export interface Request<Result> {
   readonly method: 'GET' | 'POST'

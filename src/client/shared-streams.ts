@@ -6,7 +6,7 @@
  * therefore never gets a result that is older than the member. If an entry or the stream ends, the member's own loop
  * decides what happens next.
  */
-import type { StreamEvent } from './event-stream.ts'
+import type { StreamEvent } from './event-stream-parser.ts'
 import { isPage } from './page-state.ts'
 import { isFromHeadrace, problemOf } from './problem-document.ts'
 import { isRetryableStatus } from './retry-loop.ts'

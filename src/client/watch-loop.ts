@@ -10,7 +10,7 @@
 import { backoffMs, pause } from '../std/async/backoff.ts'
 import { errorMessage, isInstance } from '../std/errors/thrown-values.ts'
 import { ClientError } from './error.ts'
-import type { Node, NodeSelector } from './node-selection.ts'
+import type { Node, NodeSelector } from './node-selector.ts'
 import { isFromHeadrace, problemOf } from './problem-document.ts'
 import type { QueryParameters } from './query-parameters.ts'
 import { isRetryableStatus } from './retry-loop.ts'

@@ -56,7 +56,7 @@ export interface OrmOptions<Engine extends OrmEngine = OrmEngine> {
   readonly failure?: HeadraceError | undefined
 }
 
-/** For each database object that an ORM client uses, `inner` is the ORM's open transaction. See `orm/transaction-levels.ts`. */
+/** For each database object that an ORM client uses, `inner` is the ORM's open transaction. See `orm/transaction-level.ts`. */
 export const ormTopLevels = new WeakMap<ReadDatabase, { readonly inner: object | null }>()
 
 /** The argument of `run` for a statement of an ORM. */

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { createNotesApp, startForTest } from '../../test/support/apps.ts'
-import { HeadraceApp } from '../process/define-app.ts'
+import { HeadraceApp } from '../process/headrace-app.ts'
 
 it('reports the status even if home does not respond to the request for counts', async () => {
   const n = createNotesApp()

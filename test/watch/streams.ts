@@ -1,6 +1,6 @@
 /** Reads live queries of `scores.ts` over HTTP, and checks what the watchers have received. */
 import { get, type IncomingMessage } from 'node:http'
-import { EventStreamParser } from '../../src/client/event-stream.ts'
+import { EventStreamParser } from '../../src/client/event-stream-parser.ts'
 import { afterTest } from '../support/apps.ts'
 
 export interface TestStream {

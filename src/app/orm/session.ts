@@ -10,14 +10,14 @@ import { ormFailures } from '../../databases/failure-contract.ts'
 import type { OrmEngine, OrmOptions, OrmQuery, OrmResults } from '../../databases/orm-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isError } from '../../std/errors/thrown-values.ts'
-import { type Level, topLevelOf } from './transaction-levels.ts'
+import { type TransactionLevel, topLevelOf } from './transaction-level.ts'
 
 export class OrmSession {
   readonly engine: OrmEngine
   readonly #database: ReadDatabase
-  readonly #level: Level
+  readonly #level: TransactionLevel
 
-  constructor(engine: OrmEngine, database: ReadDatabase, level?: Level) {
+  constructor(engine: OrmEngine, database: ReadDatabase, level?: TransactionLevel) {
     this.engine = engine
     this.#database = database
     this.#level = level ?? topLevelOf(database)

@@ -18,7 +18,7 @@ import { RemoteDatabase, withCommit } from '../../../test/support/server-homes.t
 import { sqlite } from '../../entries/sqlite.ts'
 import type { DecidingHome } from '../../home/contract.ts'
 import { accept, type AnyQuery, type App, type AppOptions, command, defineApp, query, type RunContext } from '../../entries/index.ts'
-import { HeadraceApp } from '../../process/define-app.ts'
+import { HeadraceApp } from '../../process/headrace-app.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Queries } from './query-service.ts'

@@ -10,16 +10,15 @@ import type { Definition } from '../../app/definition.ts'
 import type { Perform } from '../../app/perform.ts'
 import { partitionOfValue, routingValueOf } from '../../app/routing.ts'
 import type { Database, DatabaseHandle } from '../../databases/contract.ts'
-import type { BatchRecord } from '../../home/contract.ts'
+import type { BatchRecord, Home, OpenHome } from '../../home/contract.ts'
 import { callPerform } from '../../owner/follow-ups/perform-call.ts'
-import { HeadraceApp } from '../../process/define-app.ts'
+import { HeadraceApp } from '../../process/headrace-app.ts'
 import { sqliteQueue } from '../../components/queue/sqlite/engine.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { checkOptions } from '../../std/options/arguments.ts'
 import { checkNames } from '../../std/options/bounds.ts'
-import { TestCancelChecker } from './cancel-checker.ts'
-import { withCommitListener } from './commit-listener.ts'
+import { TestCancelChecker } from './test-cancel-checker.ts'
 import { TestClock } from './test-clock.ts'
 import { TestDatabases } from './databases/test-databases.ts'
 
@@ -211,5 +210,30 @@ function testDefinitionOf(
     log: null,
     eventLog: null,
     events: events === null ? null : { ...events, queue: sqliteQueue({ file: join(folder, 'events.queue') }) },
+  }
+}
+
+/**
+ * Wraps the function that opens home, so that `onCommit` receives the record of each batch after the batch has
+ * committed. Each batch first waits for the result of `beforeBatch`.
+ */
+function withCommitListener(open: OpenHome, onCommit: (record: BatchRecord) => void, beforeBatch: () => Promise<void> | null): OpenHome {
+  return async (options) => {
+    const home: Home = await open(options)
+    const begin = home.begin.bind(home)
+    return Object.assign(home, {
+      async begin(...args: Parameters<Home['begin']>) {
+        await beforeBatch()
+        const batch = await begin(...args)
+        const commit = batch.commit.bind(batch)
+        return Object.assign(batch, {
+          async commit(record: BatchRecord) {
+            const committed = await commit(record)
+            onCommit(record)
+            return committed
+          },
+        })
+      },
+    })
   }
 }

@@ -7,7 +7,7 @@
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { type OrmSession, refuseTransactionSettings } from '../session.ts'
-import { isModel, type PrismaClient, type Replay, Scope } from './operation.ts'
+import { isModel, type PrismaClient, type Replay, Scope } from './scope.ts'
 
 const operationName =
   /^(find(Unique|First)(OrThrow)?|findMany|(create|update)(Many(AndReturn)?)?|delete(Many)?|upsert|count|aggregate|groupBy|\$(query|execute)Raw(Unsafe|Typed)?)$/

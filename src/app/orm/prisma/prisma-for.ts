@@ -7,7 +7,7 @@ import { binderOf, engineOf } from '../session.ts'
 import { adapterOf } from './adapter.ts'
 import { bindClient } from './bound-client.ts'
 import { mysqlDialect } from './mysql.ts'
-import { type PrismaClient, warmUp } from './operation.ts'
+import { type PrismaClient, warmUp } from './scope.ts'
 import { postgresDialect } from './postgres.ts'
 import { sqliteDialect } from './sqlite.ts'
 

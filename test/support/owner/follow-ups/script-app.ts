@@ -22,7 +22,7 @@ import type {
   Submitted,
 } from '../../../../src/entries/index.ts'
 import { accept, command, defineApp, followUp, query, reject, table } from '../../../../src/entries/index.ts'
-import { HeadraceApp } from '../../../../src/process/define-app.ts'
+import { HeadraceApp } from '../../../../src/process/headrace-app.ts'
 import { TestClock } from '../../../../src/tools/testing/test-clock.ts'
 
 export const forms = ['tables', 'databases', 'decide'] as const

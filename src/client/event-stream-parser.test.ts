@@ -1,7 +1,7 @@
 /** Tests the parser of server-sent events with generated streams. */
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { EventStreamParser } from './event-stream.ts'
+import { EventStreamParser } from './event-stream-parser.ts'
 
 /** Parses the bytes in chunks of the given sizes, followed by one chunk with the remaining bytes. */
 function parse(bytes: Uint8Array, sizes: readonly number[] = []) {

@@ -6,14 +6,14 @@ import type { ReadDatabase } from '../../databases/contract.ts'
 import { ormTopLevels } from '../../databases/orm-contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
 
-export class Level {
+export class TransactionLevel {
   readonly depth: number
-  inner: Level | null = null
+  inner: TransactionLevel | null = null
   isOpen = true
-  readonly #outer: Level | null
+  readonly #outer: TransactionLevel | null
   readonly #end = deferred<void>()
 
-  constructor(outer: Level | null) {
+  constructor(outer: TransactionLevel | null) {
     this.#outer = outer
     this.depth = outer === null ? 0 : outer.depth + 1
   }
@@ -22,8 +22,8 @@ export class Level {
     return this.#end.promise
   }
 
-  openInner(): Level {
-    this.inner = new Level(this)
+  openInner(): TransactionLevel {
+    this.inner = new TransactionLevel(this)
     return this.inner
   }
 
@@ -31,7 +31,7 @@ export class Level {
   close(): void {
     if (!this.isOpen) return
     if (this.#outer !== null) this.#outer.inner = null
-    const levels: Level[] = [this]
+    const levels: TransactionLevel[] = [this]
     for (const level of levels) {
       if (level.inner !== null) levels.push(level.inner)
       level.inner = null
@@ -42,8 +42,8 @@ export class Level {
 }
 
 /** Returns the top level of a database object, which all ORM clients on that object share. */
-export function topLevelOf(database: ReadDatabase): Level {
-  const level = (ormTopLevels.get(database) as Level | undefined) ?? new Level(null)
+export function topLevelOf(database: ReadDatabase): TransactionLevel {
+  const level = (ormTopLevels.get(database) as TransactionLevel | undefined) ?? new TransactionLevel(null)
   ormTopLevels.set(database, level)
   return level
 }

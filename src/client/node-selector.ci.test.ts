@@ -3,7 +3,7 @@ import { describe, expect, test } from 'vitest'
 import { repeatCount } from '../../test/support/tiers.ts'
 import { createRandom } from '../std/random.ts'
 import type { Reply } from './single-request.ts'
-import { type Node, NodeSelector } from './node-selection.ts'
+import { type Node, NodeSelector } from './node-selector.ts'
 
 const broken: Reply = { url: '', status: 0, text: '', retryAfterMs: null, error: new Error('broken') }
 

@@ -3,8 +3,8 @@ import { beforeEach, expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { Deadline } from './deadline.ts'
 import { createClient, type Fetch } from './index.ts'
-import type { Node } from './node-selection.ts'
-import { UnresponsiveNodeDetector } from './unresponsive-nodes.ts'
+import type { Node } from './node-selector.ts'
+import { UnresponsiveNodeDetector } from './unresponsive-node-detector.ts'
 
 beforeEach(() => {
   vi.useFakeTimers()

@@ -16,7 +16,7 @@
  */
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 import { Deadline } from './deadline.ts'
-import type { Node } from './node-selection.ts'
+import type { Node } from './node-selector.ts'
 
 const silentMsMax = 1_000
 /** How long a command may wait at a healthy node before the client sends it again. Twice the default of `waitingRoomMsMax`. */
