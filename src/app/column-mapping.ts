@@ -58,7 +58,6 @@ export const mappingOf = (table: string, options: MappingOptions): ColumnMapping
   [options.casing, options.columns, options.hideOtherColumns].every((each) => each === undefined) ? undefined : new Mapping(table, options)
 
 class Mapping {
-  /** The columns in the option `columns`. */
   readonly listed: readonly MappedColumn[]
   readonly withDefault: readonly MappedColumn[]
   readonly withOnUpdate: readonly MappedColumn[]

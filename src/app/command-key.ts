@@ -7,10 +7,7 @@ import type { AnyCommand, Identity } from './command.ts'
 
 export const keyBytesMax = 512
 
-/**
- * Calls the command's `key()` with a validated input, and returns the key as a string. Throws 'key-invalid' if the
- * result is not a valid key, and 'handler-failed' if `key()` throws.
- */
+/** Takes a validated input. Throws 'key-invalid', or 'handler-failed' if `key()` throws. */
 export function keyOf(command: AnyCommand, value: unknown, identity: Identity): string {
   let key: unknown
   try {

@@ -37,7 +37,6 @@ export interface Accepted<Result> {
   readonly routedCancels?: readonly RoutedCancel[] | undefined
 }
 
-/** An event that a command emits when the command is accepted. */
 export interface EmittedEvent {
   /** The topic to publish the event to. The app must declare the topic in `events`. */
   readonly topic: string
@@ -51,10 +50,7 @@ export interface EmittedEvent {
 
 export interface AcceptOptions {
   readonly emit?: readonly EmittedEvent[] | undefined
-  /**
-   * The cache keys of the query results that the command invalidates. Use this option if the keys cannot be computed
-   * from the input alone. Otherwise use the command's `invalidates` option.
-   */
+  /** The cache keys of the query results to invalidate, if they cannot be computed from the input alone. */
   readonly invalidates?: readonly string[] | undefined
   /** The commands to send, now or later, each described by `followUp`. They are sent if and only if this command commits. */
   readonly send?: FollowUps | undefined
@@ -149,19 +145,12 @@ export function reject(code: string, detail?: string, ...extra: unknown[]): Reje
 
 /** The identity of the client that sent a command or a query. */
 export interface Identity<Caller = unknown> {
-  /**
-   * The tenant, which is the scope of ids and outcomes. An id is unique per tenant and command name, and a tenant
-   * cannot read the outcomes of another tenant.
-   */
+  /** The scope of ids and outcomes. A tenant cannot read the outcomes of another tenant. */
   readonly tenant: string
-  /**
-   * The caller data that the app's `identify` returned, parsed by the command's `caller` schema. Null if `identify`
-   * returned no caller data.
-   */
+  /** The data that the app's `identify` returned, parsed by the `caller` schema. Null if there is none. */
   readonly caller: Caller
 }
 
-/** A submitted command, as it is passed to the app's handlers. */
 export interface Submitted<Input, Caller = unknown> extends Identity<Caller> {
   readonly input: Input
   /** The command id that the caller sent (the Idempotency-Key header). It is unique per tenant and command name. */
@@ -172,10 +161,7 @@ export interface Submitted<Input, Caller = unknown> extends Identity<Caller> {
    * that the command writes. With partitions, it is unique in the app, and increases only within a partition.
    */
   readonly position: number
-  /**
-   * The time at which the command was accepted, in milliseconds since the Unix epoch. `decide()` can use this value
-   * instead of reading a clock.
-   */
+  /** When the command was accepted, in milliseconds since 1970. `decide` can use this time instead of a clock. */
   readonly acceptedAt: number
   /**
    * For a follow-up or a scheduled command, the time for which it was sent, in milliseconds since the Unix epoch. The
@@ -191,7 +177,6 @@ export interface Applied<Input, Result, Caller = unknown> extends Submitted<Inpu
 export type Handles = Readonly<Record<string, DatabaseHandle>>
 export type Databases<H extends Handles> = { readonly [K in keyof H]: Database }
 
-/** Whether the later commands with the same key continue ('skip') or are blocked ('block') after a command becomes a dead letter. */
 export type OnDeadLetter = 'skip' | 'block'
 
 export interface CommandOptions<
@@ -215,12 +200,9 @@ export interface CommandOptions<
    * With a field, the key must be the field's value, or begin with that value and a slash. Default: `partitionBy` of the app.
    */
   readonly partitionBy?: string | undefined
-  /** The tables that `run` reads and writes. Commands that declare only tables are batched, and `run` may be called more than once. */
+  /** The tables that `run` reads and writes. A command with only tables is batched, and `run` may be repeated. */
   readonly tables?: T | undefined
-  /**
-   * The databases on which the handlers can run arbitrary SQL. Commands that combine `databases` with `run` are
-   * executed one at a time across the whole app.
-   */
+  /** The databases for arbitrary SQL. Commands with `databases` and `run` run one at a time across the whole app. */
   readonly databases?: H | undefined
   /**
    * The tables that the command may change by SQL, triggers or cascades. Without this list, such a command
@@ -235,7 +217,7 @@ export interface CommandOptions<
    * the constraint.
    */
   readonly constraints?: Readonly<Record<string, Code>> | undefined
-  /** If true, callers cannot send the command. Only a follow-up or a schedule can. A command with `perform` is always internal. */
+  /** If true, only a follow-up or a schedule can send the command. A command with `perform` is always internal. */
   readonly internal?: boolean | undefined
   /** The timeout, the retries and the limits of `perform`. */
   readonly performOptions?: PerformOptions | undefined
@@ -246,10 +228,7 @@ export interface CommandOptions<
    * retried if a database refuses its data. Maximum: 1000. Default: 3.
    */
   readonly retries?: number | undefined
-  /**
-   * Controls the later commands with the same key after this command becomes a dead letter: 'skip' applies them, and
-   * 'block' parks them. Default: 'skip'.
-   */
+  /** What the key's later commands do after a dead letter: 'skip' applies them, and 'block' parks them. Default: 'skip'. */
   readonly onDeadLetter?: OnDeadLetter | undefined
   /**
    * What follows if the command is rejected as a follow-up or a scheduled command, where no caller sees the rejection:
@@ -313,7 +292,7 @@ export interface TableContext<Input, H extends Handles, T extends Tables, Caller
 export type ResultOf<MaybeAccepted> = MaybeAccepted extends Accepted<infer Result> ? Result : never
 export type CodeOf<MaybeRejected> = MaybeRejected extends Rejected<infer Code> ? Code : never
 
-/** A command definition that can be registered in an app. The type parameters describe the command's input, result and rejection codes. */
+/** A command definition that can be registered in an app. */
 export interface Command<Name extends string = string, Input = never, Output = unknown, Result = unknown, Code extends string = string> {
   readonly kind: 'command'
   readonly name: Name
@@ -324,10 +303,7 @@ export interface Command<Name extends string = string, Input = never, Output = u
   readonly handlesPerformFailure?: boolean | undefined
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result; readonly code: Code }
-  /**
-   * Never set at run time. With this property declared, the compiler's error points to `kind` when a command is listed
-   * among the queries.
-   */
+  /** Never set. It makes the compiler's error point to `kind` when a command is listed among the queries. */
   readonly definition?: unknown
 }
 
@@ -337,23 +313,19 @@ export interface InternalCommand<Performed = unknown> {
   readonly internalTypes: { readonly performed: Performed }
 }
 
-/** Returns true if only the app itself can send the command. */
 export const isInternal = ({ options, perform }: AnyCommand): boolean => options.internal === true || perform !== undefined
 
-/** Returns the names of the commands that callers can send. */
 export const publicNamesOf = (commands: ReadonlyMap<string, AnyCommand>): string[] =>
   [...commands.values()].filter((command) => !isInternal(command)).map(({ name }) => name)
 
-/** A command with any input, result and rejection code types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a command are forgotten
 export type AnyCommand = Command<string, any, any, any, any>
 
 const namePattern = /^[a-z][a-z0-9]*(?:[._-][a-z0-9]+)*$/
 
-/** Returns true if `name` is a valid name for a command, a query or an app. */
+/** The rule applies to the names of commands, queries and apps. */
 export const isName = (name: string): boolean => name.length <= 64 && namePattern.test(name)
 
-/** Creates the 'command-unknown' error for a command name that is not in `known`. The message suggests a similar name if there is one. */
 export function unknownCommand(name: string, known: readonly string[]): HeadraceError {
   const suggestion = nearestWord(name, known)
   return new HeadraceError(
@@ -596,13 +568,11 @@ function checkConstraints(name: string, constraints: unknown): void {
   )
 }
 
-/** Throws 'app-invalid' if the `caller` option is set but is not a Standard Schema. */
 export function checkCaller(owner: string, schema: StandardSchemaV1 | undefined): void {
   if (schema === undefined || typeof schema?.['~standard']?.validate === 'function') return
   throw new HeadraceError('app-invalid', `The caller of ${owner} must be a Standard Schema, such as z.object({ … }).`)
 }
 
-/** Throws 'app-invalid' if a value in `databases` is not a database handle. */
 export function checkDatabases(owner: string, databases: Handles | undefined): void {
   if (databases === undefined) return
   for (const [name, handle] of Object.entries(databases)) {
@@ -614,7 +584,6 @@ export function checkDatabases(owner: string, databases: Handles | undefined): v
   }
 }
 
-/** The largest allowed value of a command's `retries` option. */
 const retriesMax = 1_000
 
 const commandOptionNames = [

@@ -1,4 +1,4 @@
-/** The public types of an app object. With this object, users start an app, submit commands and run queries in their own process. */
+/** The public types of an app object, which runs an app in the user's own process. */
 import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/app/contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
@@ -9,7 +9,6 @@ import type { AnyCommand, Command } from './command.ts'
 import type { Definition } from './definition.ts'
 import type { AnyQuery, Query } from './query.ts'
 
-/** The outcome of a command: committed with a result, rejected with a code, or failed. */
 export type Outcome<Result = unknown, Code extends string = string> =
   | { readonly id: string; readonly command: string; readonly status: 'committed'; readonly position: number; readonly result: Result }
   | {
@@ -33,7 +32,7 @@ export type Outcome<Result = unknown, Code extends string = string> =
 export interface SubmitOptions {
   /** The command id: 1 to 128 visible ASCII characters, unique per tenant and command name. Default: a new UUID. */
   readonly id?: string | undefined
-  /** The tenant, which is the scope of the command's id and outcome. Default: 'default'. */
+  /** The scope of the command's id and outcome. Default: 'default'. */
   readonly tenant?: string | undefined
   /** Plain data that describes the caller, in the form that the `check` function of `identify` would return. */
   readonly caller?: unknown
@@ -44,13 +43,12 @@ export interface SubmitOptions {
 /** A command that is stored durably and may not have an outcome yet. */
 export interface Enqueued<Result = unknown, Code extends string = string> {
   readonly id: string
-  /** Waits for the command's outcome. */
   outcome(options?: { readonly signal?: AbortSignal | undefined }): Promise<Outcome<Result, Code>>
 }
 
 export interface DeadLetterBox {
   list(options?: { readonly after?: number | undefined; readonly limit?: number | undefined }): Promise<(DeadLetter & InPartition)[]>
-  /** Returns the dead letter at `position`. Throws 'dead-letter-unknown' if there is none. */
+  /** Throws 'dead-letter-unknown'. */
   get(position: number): Promise<DeadLetter & InPartition>
   /**
    * Queues the dead letter's command again, ahead of the commands that are waiting behind it.
@@ -60,17 +58,14 @@ export interface DeadLetterBox {
    * the resent command was applied or rejected, or with 'waiting' if it is still waiting. Throws 'dead-letter-unknown'.
    */
   redrive(position: number): Promise<'waiting' | 'decided' | undefined>
-  /**
-   * Deletes the dead letter without retrying it. This unblocks its key, unless another dead letter blocks the key.
-   * Throws 'dead-letter-unknown'.
-   */
+  /** Deletes the dead letter, and unblocks its key unless another dead letter blocks it. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
   blockedKeys(): Promise<(BlockedKey & InPartition)[]>
 }
 
 /** The stored follow-ups of an app, as `headrace scheduled` shows them. */
 export interface FollowUpBox {
-  /** Lists follow-ups in order of number, after the number `after`. The default `limit` is 100. The filters must match exactly. */
+  /** Lists follow-ups in order of number, after the number `after`. Filters must match exactly. Default `limit`: 100. */
   list(options?: {
     readonly after?: number | undefined
     readonly limit?: number | undefined
@@ -105,10 +100,7 @@ export interface StartOptions {
   readonly queue?: QueueEngine | LogEngine | 'none' | undefined
 }
 
-/**
- * An app, as returned by `defineApp`. The type parameters describe the commands and queries, so a typed client only
- * needs to import the app's type.
- */
+/** An app, as returned by `defineApp`. A typed client needs to import only the app's type. */
 export interface App<
   Commands extends readonly AnyCommand[] = readonly AnyCommand[],
   Queries extends readonly AnyQuery[] = readonly AnyQuery[],
@@ -120,14 +112,11 @@ export interface App<
   readonly definition: Definition
   readonly deadLetters: DeadLetterBox
   readonly followUps: FollowUpBox
-  /** The interface through which a server's HTTP routes call the app. Its calls fail with 'app-not-started' until the app has started. */
+  /** How a server's routes call the app. The calls fail with 'app-not-started' until the app has started. */
   readonly link: Link
-  /**
-   * Registers the address at which a server listens for this app. It can be called before or after the app starts.
-   * Returns a function that unregisters the address.
-   */
+  /** Registers a server's address, before or after the app starts. Returns a function that unregisters the address. */
   listens?(address: NodeAddress): () => void
-  /** Lets a server announce that it will call `stop` after `delayMs`. The app starts its handovers, and still accepts commands. */
+  /** Announces that a server will call `stop` after `delayMs`. The app starts its handovers, and still accepts commands. */
   announceStop?(delayMs: number): void
   /** Opens the databases, runs recovery, and starts to accept commands. It can be called only once. */
   start(options?: StartOptions): Promise<void>

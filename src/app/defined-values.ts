@@ -20,7 +20,7 @@ export type Defined<Columns, Given, Value, Generic> = Columns &
   InferredFrom<Value, { readonly [column: string]: Value }> &
   InferredFrom<Generic, { [Column in keyof Generic as Column]: unknown }>
 
-/** Like `Defined`, for conditions on rows of the type `R`. A comparison must also have an operator, and no operand may be `undefined`. */
+/** Like `Defined`, for conditions. A comparison must also have an operator, and no operand may be `undefined`. */
 export type DefinedConditions<Conditions, R, Given, Value, Generic> = Defined<Conditions, Given, Value, Generic> &
   ([unknown extends Value ? never : Incomplete<Value>] extends [never]
     ? unknown

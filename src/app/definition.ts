@@ -78,10 +78,7 @@ export interface AppDefinition<
 export interface Definition {
   readonly name: string
   readonly options: ResolvedOptions
-  /**
-   * Deprecation warnings to print when the app starts. They are not printed earlier, because several processes define
-   * the app but only one process starts it.
-   */
+  /** Printed only when the app starts, because several processes define the app but only one starts it. */
   readonly deprecations: readonly string[]
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly queries: ReadonlyMap<string, AnyQuery>
@@ -90,10 +87,7 @@ export interface Definition {
   readonly databases: readonly DatabaseHandle[]
   /** The name of the app's database that serves as home. Null if home is a separate file. */
   readonly home: string | null
-  /**
-   * True if the app sets `home` explicitly. If false, `home` is only the default for a new app, and an app that already
-   * has data keeps its current home.
-   */
+  /** If false, `home` is only the default for a new app, and an app that already has data keeps its current home. */
   readonly namesHome?: boolean
   readonly queue: QueueEngine | null
   /** The log from which the app reads commands. At most one of `queue` and `log` is set. */
@@ -102,13 +96,12 @@ export interface Definition {
   /** The log to which the app publishes events. At most one of `events.queue` and `eventLog` is set. */
   readonly eventLog?: LogEngine | null
   readonly schedules?: ReadonlyMap<string, Schedule>
-  /** The number of partitions that the app declares. */
   readonly partitions?: number
   /** Present if this definition is the part of the app that one partition runs. */
   readonly partition?: Partition
 }
 
-/** Validates an app definition and resolves its defaults. Throws 'app-invalid', 'option-unknown', 'option-invalid' or 'topic-invalid'. */
+/** Also resolves the defaults. Throws 'app-invalid', 'option-unknown', 'option-invalid' or 'topic-invalid'. */
 export function checkedDefinition(appDefinition: AppDefinition, environment: Readonly<Record<string, string | undefined>>): Definition {
   // Without `partitionBy`, `partitions` keeps the meaning that it had in the first release: the partitions of the command queue.
   const isRouted = [appDefinition, ...[appDefinition.commands].flat().map((each) => each?.options)].some(
@@ -177,7 +170,7 @@ function checkSameSchema(handles: readonly DatabaseHandle[]): void {
   throw new HeadraceError('app-invalid', `${names} are the same PostgreSQL database. Give them the same headraceSchema.`)
 }
 
-/** Converts the app's `queue` option into the `queue` and `log` fields of a `Definition`. Throws 'option-invalid'. */
+/** Throws 'option-invalid'. */
 export function commandSourceOf(engine: QueueEngine | LogEngine | 'none'): Required<Pick<Definition, 'queue' | 'log'>> {
   if (engine === 'none') return { queue: null, log: null }
   checkEngine(engine)
@@ -219,7 +212,7 @@ function uniqueByName<T extends { readonly kind: string; readonly name: string }
   return byName
 }
 
-/** Returns the database handles without duplicates. Throws 'app-invalid' if two different handles have the same name. */
+/** Removes duplicates. Throws 'app-invalid' if two different handles have the same name. */
 function databasesOf(handles: readonly DatabaseHandle[]): DatabaseHandle[] {
   const byName = new Map<string, DatabaseHandle>()
   for (const handle of handles) {

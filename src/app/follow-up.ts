@@ -4,7 +4,6 @@
  */
 import { checkOptions, refuseExtraArguments } from '../std/options/arguments.ts'
 
-/** The parts of a command that a follow-up needs. */
 export interface SentCommand<Input> {
   readonly kind: 'command'
   readonly name: string

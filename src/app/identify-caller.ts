@@ -26,7 +26,7 @@ export interface CallerRequest {
 }
 
 export interface IdentifyOptions {
-  /** The names of the headers that identify the caller, such as 'authorization' or 'cookie'. No other headers are forwarded to the app. */
+  /** The headers that identify the caller, such as 'authorization' or 'cookie'. No other headers reach the app. */
   readonly headers: readonly string[]
   /**
    * Authenticates a request, and returns its `tenant` and `caller`.
@@ -47,7 +47,6 @@ const tenantPattern = /^[\x21-\x2e\x30-\x7e]{1,128}$/
 const callerBytesMax = 4 * 1024
 const headerPattern = /^[a-z0-9._-]{1,128}$/
 
-/** Throws 'tenant-invalid' unless the tenant has 1 to 128 visible ASCII characters and no slash. */
 export function checkTenant(tenant: string): void {
   if (typeof tenant === 'string' && tenantPattern.test(tenant)) return
   throw new HeadraceError(
@@ -56,10 +55,7 @@ export function checkTenant(tenant: string): void {
   )
 }
 
-/**
- * Serializes the caller data as JSON. Returns an empty string if there is no caller data. Throws 'parameter-invalid' if
- * the data is not serializable or is too large.
- */
+/** Returns JSON, or '' without caller data. Throws 'parameter-invalid' if the data is not serializable or too large. */
 export function serializeCaller(caller: unknown): string {
   if (caller === undefined || caller === null) return ''
   const text = JSON.stringify(caller) as string | undefined
@@ -72,7 +68,7 @@ export function serializeCaller(caller: unknown): string {
   )
 }
 
-/** Validates the `identify` option and converts its header names to lowercase. Throws 'option-unknown' or 'app-invalid'. */
+/** Converts the header names to lowercase. Throws 'option-unknown' or 'app-invalid'. */
 export function checkedIdentify(options: IdentifyOptions): IdentifyOptions {
   checkNames('identify', options, ['headers', 'check'])
   const { headers, check } = options
@@ -89,10 +85,7 @@ export function checkedIdentify(options: IdentifyOptions): IdentifyOptions {
   return Object.freeze({ headers: Object.freeze(names), check })
 }
 
-/**
- * Returns the authentication settings that the edges need: the headers to forward, and how long to cache an identity.
- * Returns null if the app has no `identify`.
- */
+/** Returns the settings that the edges need, or null if the app has no `identify`. */
 export function identityRule({
   identify,
   options,
@@ -104,8 +97,8 @@ export function identityRule({
 }
 
 /**
- * Authenticates a request by calling the app's `check` function. Throws 'caller-unknown' or 'caller-refused' if `check`
- * refuses the request. Throws 'identify-failed' if `check` throws, times out or returns an invalid value.
+ * Throws 'caller-unknown' or 'caller-refused' if `check` refuses the request. Throws 'identify-failed' if `check`
+ * throws, times out or returns an invalid value.
  */
 export async function identifyCaller(
   { check }: Pick<IdentifyOptions, 'check'>,

@@ -4,7 +4,7 @@ import { jsonDepth } from '../std/json/json-checks.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { Limits } from './options.ts'
 
-/** Returns the input as JSON text. Throws 'body-too-deep', 'body-missing' or 'input-invalid'. */
+/** Throws 'body-too-deep', 'body-missing' or 'input-invalid'. */
 export function serializeInput(owner: string, input: unknown, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): string {
   if (jsonDepth(input, jsonDepthMax) > jsonDepthMax)
     throw new HeadraceError('body-too-deep', `The input of ${owner} is nested more than ${jsonDepthMax} levels deep.`)

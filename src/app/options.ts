@@ -1,6 +1,8 @@
 /**
  * The options of an app. Each option is defined once, and its type, default, bounds, environment variable, flag and
  * documentation are derived from that definition.
+ *
+ * A value in the options takes precedence over the environment variable, which takes precedence over the default.
  */
 import { checkNames, checkOrder, type NumberOption, numberOption as number } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -8,7 +10,7 @@ import { deprecationMessages, renameOldOptions } from '../std/options/deprecatio
 import { type OldLimits, oldLimits, respellOptions } from '../deprecated/app/options.ts'
 import type { Optional } from '../std/options/optional-members-type.ts'
 
-/** All limits that apply to the processing of commands and queries. The name of each limit includes its unit. */
+/** The name of each limit includes its unit. */
 export const limitTable = Object.freeze({
   inFlightMax: number(
     20_000,
@@ -151,10 +153,7 @@ export const limitTable = Object.freeze({
 })
 
 export type LimitName = keyof typeof limitTable
-/**
- * Limits that do not exist in an earlier release. They are optional, because programs and nodes built for that release
- * do not provide them.
- */
+/** These limits are optional, because programs and nodes that were built for an earlier release lack them. */
 type LaterLimit =
   | 'waitingRoomMsMax'
   | 'deadLettersMax'
@@ -169,10 +168,7 @@ export type Limits = { readonly [K in Exclude<LimitName, LaterLimit>]: number } 
 export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {
   /** The directory that contains the database files. Default: ./data */
   readonly dataDir?: string | undefined
-  /**
-   * The name that distinguishes this node from the other nodes that share its home. Default: the host name, followed by
-   * four random characters.
-   */
+  /** Distinguishes this node from the others that share its home. Default: the host name and four random characters. */
   readonly nodeName?: string | undefined
   /**
    * The address at which other nodes that share home can reach this node. Default: the local address of this node's
@@ -189,28 +185,24 @@ export interface ResolvedOptions extends Limits {
   readonly linkHost: string | undefined
 }
 
-/** The option names that `defineApp` accepts. */
 const appOptionNames = [
   ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events', 'schedules', 'partitionBy'],
   ...['dataDir', 'nodeName', 'linkHost', ...Object.keys(limitTable)],
 ]
 
-/** Returns the name of a limit's environment variable: batchCommandsMax → HEADRACE_BATCH_COMMANDS_MAX. */
+/** batchCommandsMax → HEADRACE_BATCH_COMMANDS_MAX */
 export function environmentName(name: string): string {
   return `HEADRACE_${name.replace(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()}`
 }
 
-/** Returns a limit's command-line flag: batchCommandsMax → --batch-commands-max. */
+/** batchCommandsMax → --batch-commands-max */
 export function flagName(limit: string): string {
   return `--${limit.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`
 }
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/**
- * Resolves each numeric option that `table` defines. A value in `options` takes precedence over the environment
- * variable, which takes precedence over the default. Throws 'option-invalid'.
- */
+/** Throws 'option-invalid'. */
 export function resolveNumbers<Table extends Readonly<Record<string, NumberOption>>>(
   table: Table,
   options: object,
@@ -235,10 +227,7 @@ export function resolveNumbers<Table extends Readonly<Record<string, NumberOptio
   return values
 }
 
-/**
- * Resolves the options of an app. A value in `options` takes precedence over the environment variable, which takes
- * precedence over the default. Throws 'option-unknown' or 'option-invalid'.
- */
+/** Throws 'option-unknown' or 'option-invalid'. */
 export function resolveOptions(options: AppOptions, environment: Environment): ResolvedOptions {
   const normalized = renameOldOptions('of the app', options, oldLimits)
   checkNames('The app', normalized, appOptionNames)
@@ -266,7 +255,7 @@ export function deprecationsOf(options: AppOptions, environment: Environment): s
   return [...deprecationMessages('of the app', options, oldLimits), ...deprecationMessages('in the environment', environment, oldVariables)]
 }
 
-/** Throws 'option-invalid' if `linkHost` is a wildcard address, because other nodes cannot connect to such an address. */
+/** Refuses a wildcard address, because other nodes cannot connect to such an address. */
 function checkedLinkHost(linkHost: string | undefined): string | undefined {
   if (linkHost !== '0.0.0.0' && linkHost !== '::') return linkHost
   throw new HeadraceError(
@@ -275,7 +264,6 @@ function checkedLinkHost(linkHost: string | undefined): string | undefined {
   )
 }
 
-/** Resolves an optional name from the option's value or its environment variable. Throws 'option-invalid' if the name is malformed. */
 function resolveNameOption(option: 'nodeName' | 'linkHost', value: unknown, environment: Environment): string | undefined {
   const name = value ?? (environment[environmentName(option)] || undefined)
   if (name === undefined || (typeof name === 'string' && /^[\w.:-]{1,128}$/.test(name))) return name

@@ -9,7 +9,6 @@ import type { AnyCommand } from './command.ts'
 import type { AnyQuery } from './query.ts'
 import { partitionsMax } from './routing.ts'
 
-/** The parts of an app's definition that partitions depend on. */
 interface Definition {
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly queries: ReadonlyMap<string, AnyQuery>
@@ -27,7 +26,7 @@ export const shardsOf = (databases: readonly DatabaseHandle[]): readonly Partici
 export const sharesTables = (databases: readonly DatabaseHandle[]): boolean =>
   databases.some(({ engine }) => engine === 'postgres') && shardsOf(databases) === undefined
 
-/** Returns the number of partitions that the app declares. Throws 'option-invalid'. */
+/** Throws 'option-invalid'. */
 export function partitionCountOf(partitions: number | undefined, databases: readonly DatabaseHandle[]): number {
   if (partitions !== undefined) checkInteger('partitions', partitions, 1, partitionsMax)
   const count = shardsOf(databases)?.length ?? partitions ?? 1

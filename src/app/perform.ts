@@ -79,7 +79,6 @@ const performTable = {
 
 export type PerformLimits = { readonly [Name in keyof typeof performTable]: number } & Pick<PerformOptions, 'rate'>
 
-/** Returns the options with their defaults. Throws 'option-unknown' or 'option-invalid'. */
 export function performLimitsOf(command: string, options: PerformOptions = {}): PerformLimits {
   checkOptions(`performOptions of command '${command}'`, options, [...Object.keys(performTable), 'rate'])
   checkRate(`performOptions.rate of command '${command}'`, options.rate)

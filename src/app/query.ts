@@ -101,10 +101,7 @@ export interface Query<Name extends string = string, Input = never, Output = unk
   readonly definition: QueryDefinition<StandardSchemaV1<Input, Output>, Handles, unknown>
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result }
-  /**
-   * Never set at run time. With these properties declared, the compiler's error points to `kind` when a query is listed
-   * among the commands.
-   */
+  /** Never set. They make the compiler's error point to `kind` when a query is listed among the commands. */
   readonly options?: unknown
   readonly handlers?: unknown
 }
@@ -115,7 +112,6 @@ export interface InternalQuery {
   readonly internalTypes: unknown
 }
 
-/** A query with any input and result types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a query are forgotten
 export type AnyQuery = Query<string, any, any, any>
 
@@ -151,9 +147,8 @@ export const isLive = ({ definition: { live = false } }: Pick<AnyQuery, 'definit
 /** Only a cached query can be watched. */
 export const isCached = (query: Pick<AnyQuery, 'definition'>): boolean => query.definition.key !== undefined || isLive(query)
 
-/** The TTL of a cached result if the query sets no `ttlMs`, in milliseconds. It equals the cache's default TTL. */
+/** Equals the cache's default TTL. */
 export const resultTtlMsDefault = 60_000
-/** The maximum TTL of a cached result, in milliseconds: one year. */
 const ttlMsMax = 365 * 86_400_000
 
 /** Defines a query. Throws 'app-invalid' if the definition is incomplete. */

@@ -2,7 +2,7 @@
 import { checkNames, checkInteger } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** A rate limit that allows `commands` commands per `seconds` seconds. The commands may arrive in one burst or be spread over that time. */
+/** Allows `commands` commands per `seconds` seconds, in one burst or spread over that time. */
 export interface Rate {
   readonly commands: number
   readonly seconds: number
@@ -16,10 +16,9 @@ export interface Rates {
 }
 
 const commandsMax = 1_000_000
-/** The longest period of a rate limit: one day. */
 const secondsMax = 86_400
 
-/** Validates the `rates` option of an app or a command. Throws 'option-unknown' or 'option-invalid'. */
+/** Throws 'option-unknown' or 'option-invalid'. */
 export function checkRates(owner: string, rates: Rates | undefined): void {
   if (rates === undefined) return
   const example = `{ tenant: { commands: 100, seconds: 1 } }`

@@ -17,7 +17,7 @@ export function checkPartitionBy(subject: string, partitionBy: unknown): void {
   throw new HeadraceError('option-invalid', `partitionBy of ${subject} must be 'tenant', or the name of a top-level field of the input.`)
 }
 
-/** Returns the routing value as text. Returns null if the field is missing, or is not a number, a boolean or a non-empty string. */
+/** Returns null if the field is missing, or is not a number, a boolean or a non-empty string. */
 export function routingValueOf(partitionBy: string, tenant: string, input: unknown): string | null {
   if (partitionBy === byTenant) return tenant
   const isObject = typeof input === 'object' && input !== null && !Array.isArray(input)
@@ -26,7 +26,7 @@ export function routingValueOf(partitionBy: string, tenant: string, input: unkno
   return typeof value === 'string' && value !== '' ? value : null
 }
 
-/** Like `routingValueOf`, for an input that is still JSON text. Returns null without `partitionBy`, or if the text is not JSON. */
+/** Like `routingValueOf`, for JSON text. Returns null without `partitionBy`, or if the text is not JSON. */
 export function routingValueIn(
   partitionBy: string | undefined,
   { tenant, input }: { readonly tenant: string; readonly input: string },
@@ -60,7 +60,7 @@ export function missingRoutingValueError(subject: string, field: string): Headra
   })
 }
 
-/** Throws 'input-invalid' if a command has no routing value, and 'key-invalid' if its key could also occur in another partition. */
+/** Throws 'input-invalid' without a routing value, and 'key-invalid' if the key could also occur in another partition. */
 export function checkRouting(command: string, partitionBy: string, value: string | null, key: string): asserts value is string {
   if (value === null) throw missingRoutingValueError(`command '${command}'`, partitionBy)
   if (partitionBy === byTenant || key === value || (key.startsWith(value) && key[value.length] === '/')) return

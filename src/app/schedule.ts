@@ -19,10 +19,7 @@ export type Schedule<Sent extends AnyCommand = AnyCommand> = Sent extends unknow
     }
   : never
 
-/**
- * Checks the shape of an app's schedules. The cron expressions and the inputs are checked when the app starts. Throws
- * 'app-invalid' or 'option-unknown'.
- */
+/** Checks only the shape. The cron expressions and the inputs are checked when the app starts. */
 export function checkedSchedules(
   schedules: Readonly<Record<string, Schedule>>,
   commands: ReadonlyMap<string, AnyCommand>,

@@ -18,9 +18,8 @@ interface Zod<Output> {
 }
 
 /**
- * Limits on the search for async functions in a schema: the maximum depth, and the maximum number of object shapes to
- * visit below the first `uncountedDepthMax` levels. The limits are needed because the getters of a shape can create new
- * schemas endlessly.
+ * The search for async functions needs limits, because the getters of a shape can create new schemas endlessly. Only
+ * the shapes below the first `uncountedDepthMax` levels are counted.
  */
 const depthMax = 64
 const uncountedDepthMax = 8
@@ -33,7 +32,7 @@ interface Search {
 
 const isAsyncBySchema = new WeakMap<object, boolean>()
 
-/** Validates `value` with the schema. If the schema throws or rejects, the error is passed on unchanged. */
+/** If the schema throws or rejects, the error is passed on unchanged. */
 export function runSchema<Output>(schema: StandardSchemaV1<unknown, Output>, value: unknown): SchemaResult<Output> {
   const standard = schema['~standard']
   if (standard.vendor !== 'zod' || !('safeParseAsync' in schema)) return standard.validate(value)
@@ -46,24 +45,20 @@ export function runSchema<Output>(schema: StandardSchemaV1<unknown, Output>, val
     return (schema as Zod<Output>).safeParseAsync(value).then((result) => (result.success ? { value: result.data } : result.error))
   const validation = standard.validate(value)
   if (!isThenable(validation)) return validation
-  // Mark the schema as asynchronous only if the promise resolves. A rejected promise proves nothing, because zod also returns one
-  // when a synchronous check throws.
+  // A rejected promise does not prove the schema asynchronous, because zod also returns one when a synchronous check throws.
   return validation.then((result) => {
     isAsyncBySchema.set(schema, true)
     return result
   })
 }
 
-/**
- * Returns true if a schema contains an async function. Searches the internal definitions that zod 4 exposes to
- * libraries, and those of zod 3.
- */
+/** Searches the internal definitions that zod 4 exposes to libraries, and those of zod 3. */
 function hasAsyncFunction(part: unknown, search: Search, depth: number): boolean {
   if (typeof part === 'function') return Object.prototype.toString.call(part) === '[object AsyncFunction]'
   if (typeof part !== 'object' || part === null || search.seen.has(part) || depth > depthMax) return false
   search.seen.add(part)
   const { _zod, _def } = part as { readonly _zod?: { readonly def?: object }; readonly _def?: object }
-  // The search for async functions skips the schema's `defaultValue`, because its getter would call the app's code.
+  // Skip `defaultValue`, because its getter would call the app's code.
   const definition = (_zod?.def ?? _def ?? part) as Record<string, unknown>
   if (depth > uncountedDepthMax && 'shape' in definition && ++search.shapes > shapesMax) return false
   return Object.keys(definition).some((name) => name !== 'defaultValue' && hasAsyncFunction(definition[name], search, depth + 1))

@@ -15,7 +15,7 @@ export interface TableOptions<R = Record<string, unknown>> {
    * it, Headrace reads every row again after each write to a table with triggers.
    */
   readonly triggersSet?: readonly (keyof R & string)[] | undefined
-  /** With 'snake_case', the property `leaderId` stands for the column `leader_id`. By default, a property has its column's name. */
+  /** With 'snake_case', the property `leaderId` stands for the column `leader_id`. Default: the names are the same. */
   readonly casing?: 'snake_case' | undefined
   /** The names, conversions and defaults of single properties, as in `{ tags: { json: true } }`. */
   readonly columns?: { readonly [Property in keyof R]?: ColumnOptions<R[Property]> | undefined } | undefined
@@ -142,10 +142,7 @@ export interface TableAppender<New> {
   insert<Given = unknown, Value = never, Generic = never>(row: Defined<New, Given, Value, Generic>): void
 }
 
-/**
- * The methods that a command can call on a table that has key columns. Writes return nothing, and take effect only if
- * the command's handler returns `accept()`.
- */
+/** The methods of a table with a key, in a command. Writes take effect only if the handler returns `accept()`. */
 export interface TableWriter<R, Key extends keyof R, New = Partial<R>, Defaulted = never, KeyValue = TableKey<R, Key>>
   extends TableReader<R, Key, KeyValue>,
     TableAppender<New & Pick<R, Exclude<Key, Defaulted>>> {
@@ -255,7 +252,6 @@ export function table(database: DatabaseHandle, name: string, options: TableOpti
   })
 }
 
-/** Throws 'app-invalid' if a value in `tables` was not created by `table()`. */
 export function checkTables(owner: string, tables: Tables | undefined): void {
   for (const [name, declared] of Object.entries(tables ?? {})) {
     if ((declared as Tables[string] | null | undefined)?.kind !== 'table')
@@ -266,7 +262,7 @@ export function checkTables(owner: string, tables: Tables | undefined): void {
   }
 }
 
-/** The databases of a command or a query, including those of its tables. A database may occur more than once. */
+/** Includes the databases of the tables. A database may occur more than once. */
 export function databasesIn(declared?: {
   readonly databases?: Readonly<Record<string, DatabaseHandle>> | undefined
   readonly tables?: Tables | undefined

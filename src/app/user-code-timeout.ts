@@ -4,8 +4,7 @@ import { isThenable } from '../std/async/thenable.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 
 /**
- * Runs `action` and waits at most `ms` milliseconds for its result. On timeout, aborts the signal that was passed to
- * `action` and throws `code` ('handler-timeout' by default). The signal is created only if `action` reads it.
+ * After `ms`, aborts the signal of `action` and throws `code`. The signal is created only if `action` reads it.
  * `option` names the option that sets `ms`.
  */
 export async function withUserCodeTimeout<T>(
@@ -18,7 +17,7 @@ export async function withUserCodeTimeout<T>(
   const controller = new AbortController()
   const running = action(controller)
   if (!isThenable(running)) return running
-  // Convert the result to a real promise. The app may return a thenable that has only `then`, such as a query that runs when it is awaited.
+  // The app may return a thenable that has only `then`, such as a query that runs when it is awaited.
   return withTimeout(Promise.resolve(running), ms, () => {
     const error = handlerTimeoutError(what, ms, code, option)
     controller.abort(error)

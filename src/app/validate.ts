@@ -7,12 +7,12 @@ import { runSchema } from './schema-validation.ts'
 import type { AnyCommand } from './command.ts'
 import { withUserCodeTimeout } from './user-code-timeout.ts'
 
-/** The maximum number of validation issues that are reported to the caller. A malicious input could produce thousands. */
+/** A malicious input could produce thousands of issues. */
 const issuesMax = 20
 
 /**
- * Error codes with which an owner reports its own state, and to which nodes react. If a validation schema throws such
- * an error, the schema got it from another app, so the error must not be passed on with its code.
+ * With these codes an owner reports its own state, and nodes react to them. A schema that throws such an error got it
+ * from another app, so the code must not be passed on.
  */
 const ownerErrorCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed', 'command-unknown'])
 
@@ -33,10 +33,7 @@ export function validateInput<Output>(
   return runSchemaWithTimeout(`schema of ${owner}`, schema, input, ms, (result) => outputOf(owner, result))
 }
 
-/**
- * Runs a schema with a timeout, and converts its result with `read`. An exception from one of the app's checks is not
- * the caller's fault, so it is not reported as an invalid input.
- */
+/** An exception from one of the app's checks is not the caller's fault, so it is not reported as an invalid input. */
 function runSchemaWithTimeout<Output>(
   what: string,
   schema: StandardSchemaV1<unknown, Output>,
@@ -71,17 +68,14 @@ function outputOf<Output>(owner: string, result: StandardSchemaV1.Result<Output>
   })
 }
 
-/** Validates the input of a command. `timeoutMs` applies only if the command does not set its own timeout. */
+/** `timeoutMs` applies only if the command does not set its own timeout. */
 export function validateCommandInput({ name, options }: AnyCommand, input: unknown, timeoutMs: number): unknown {
   return validateInput(`command '${name}'`, options.input, input, options.timeoutMs ?? timeoutMs)
 }
 
 /**
- * Parses the caller data from JSON text, and validates it with the `caller` schema of a command or a query. Returns a
- * promise only if the schema has asynchronous checks.
- *
- * Throws, or rejects with, 'caller-unknown' if there is no caller data and the schema requires it, and 'caller-refused'
- * if the caller data does not match the schema.
+ * Parses and validates the JSON of the caller data. Returns a promise only if the schema has asynchronous checks. Fails
+ * with 'caller-unknown' if required data is missing, and with 'caller-refused' if the data does not match.
  */
 export function validateCaller(owner: string, schema: StandardSchemaV1 | undefined, text: string, ms: number): unknown {
   const caller: unknown = text === '' ? null : JSON.parse(text)

@@ -128,10 +128,7 @@ export function watchRequestOf(query: object, input: unknown, options: WatchOpti
   )
 }
 
-/**
- * Returns a copy of the request `call`, with the headers from `getHeaders`, and with its timeout reduced by the time
- * spent waiting for them. Throws 'request-timeout', 'wait-aborted', or the error that `getHeaders` throws.
- */
+/** The wait counts toward the call's timeout. Throws 'request-timeout', 'wait-aborted', or the error of `getHeaders`. */
 async function withResolvedHeaders(
   getHeaders: () => GivenHeaders | Promise<GivenHeaders>,
   call: Omit<Call, 'headers'>,
@@ -160,13 +157,10 @@ function isThenable(fields: GivenHeaders | Promise<GivenHeaders>): fields is Pro
 
 type Send = (name: string, input: unknown, options?: WithAnyHeaders<CallOptions>) => Promise<unknown>
 
-/**
- * Matches one dot-separated segment of a command or query name. The client's `Proxy` object turns such property names
- * into calls. It ignores other property names, such as `toJSON`, because the runtime and tools look them up.
- */
+/** One dot-separated segment of a name. The proxy ignores other properties, such as `toJSON`, which runtimes look up. */
 const nameSegmentPattern = /^[a-z0-9_-]+$/
 
-/** Creates a proxy that turns property paths into names. For example, `calls.order.buy(input)` sends 'order.buy'. */
+/** Turns property paths into names, so that `calls.order.buy(input)` sends 'order.buy'. */
 function createCallProxy(send: Send, prepareWatch: PrepareWatch | null, name: string, children = new Map<string, unknown>()): unknown {
   const call = (input: unknown, options?: WithAnyHeaders<CallOptions>): Promise<unknown> => send(name, input, options)
   const proxy = new Proxy(call, {

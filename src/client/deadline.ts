@@ -1,7 +1,4 @@
-/**
- * Limits one wait by a timeout and by the caller's abort signal. The client cannot use `std/async/timeout.ts`, because
- * that module works only in Node.js.
- */
+/** Limits one wait by a timeout and by the caller's signal. `std/async/timeout.ts` would work only in Node.js. */
 import { ioTimeout } from '../std/async/io-timeout.ts'
 
 export class Deadline {
@@ -13,15 +10,11 @@ export class Deadline {
   isExpired = false
   /** If true, the work continues after the deadline has expired, until `abort` is called. */
   keepsRunning: boolean
-  /** True if `expireEarly` ended the wait before the timeout. */
   expiredEarly = false
   /** Called at the timeout. Returns the number of milliseconds by which the timeout is extended. */
   extension: (() => number) | undefined
 
-  /**
-   * `limitMs` may be `Infinity`. If `keepsRunning` is true, the timeout ends only the wait, and the work continues
-   * until `abort` is called.
-   */
+  /** `limitMs` may be `Infinity`. */
   constructor(limitMs: number, callerSignal: AbortSignal | undefined, keepsRunning = false) {
     this.ms = limitMs
     this.keepsRunning = keepsRunning
@@ -56,10 +49,7 @@ export class Deadline {
     return this.#controller.signal
   }
 
-  /**
-   * Resolves with the result of `work`. Rejects when the deadline expires or the signal aborts, even if the user's code
-   * ignores the signal.
-   */
+  /** Rejects when the deadline expires or the signal aborts, even if the user's code ignores the signal. */
   race<T>(work: T | PromiseLike<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       this.#rejectWait = reject

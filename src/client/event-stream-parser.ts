@@ -19,7 +19,6 @@ export class EventStreamParser {
   #id: string | undefined
   #data: string | null = null
 
-  /** The number of characters that are buffered for the unfinished event. */
   get bufferedLength(): number {
     return this.#line.length + (this.#data?.length ?? 0)
   }

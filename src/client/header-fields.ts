@@ -1,7 +1,4 @@
-/**
- * Helper functions for HTTP headers. They compare header names case-insensitively, because `fetch` would join two
- * spellings of the same name into one header with both values.
- */
+/** Compares header names case-insensitively, because `fetch` would join two spellings of a name into one header. */
 import { fieldOf } from '../std/errors/thrown-values.ts'
 import { ClientError } from './error.ts'
 import type { GivenHeaders, HeaderFields } from './types.ts'
@@ -11,11 +8,8 @@ const invalidValue = /[\0\n\r\u0100-\uffff]/
 const noHeaders: HeaderFields = Object.freeze({})
 
 /**
- * Returns a copy of the headers in which each name occurs once. The last value of a name wins, and null or undefined
- * values are skipped.
- *
- * Throws 'option-invalid' for a header that `fetch` would refuse, because the error from `fetch` would look like a
- * broken connection.
+ * The last value of a name wins, and null or undefined values are skipped. Throws 'option-invalid' for a header that
+ * `fetch` would refuse, because the error from `fetch` would look like a broken connection.
  */
 export function normalizeHeaders(headers: GivenHeaders | undefined): HeaderFields {
   if (headers === undefined || headers === null) return noHeaders
@@ -23,7 +17,7 @@ export function normalizeHeaders(headers: GivenHeaders | undefined): HeaderField
   const spellings = new Map<string, string>()
   for (const [name, value] of pairsOf(headers)) {
     if (value === undefined || value === null) continue
-    // Trim whitespace, such as the newline after a token that was read from a file. Not every `fetch` implementation does this.
+    // A token that was read from a file may end in a newline, and not every `fetch` implementation trims whitespace.
     const text = String(value).replace(/^[\t\n\r ]+|[\t\n\r ]+$/g, '')
     if (typeof name !== 'string' || !validName.test(name)) throw invalidHeadersError(`${JSON.stringify(name)} is not a valid header name`)
     if (invalidValue.test(text)) throw invalidHeadersError(`the value of ${name} has a line break, or a character outside Latin-1`)
@@ -41,8 +35,7 @@ function pairsOf(headers: GivenHeaders): readonly Pair[] {
   if (typeof headers !== 'object' || (Array.isArray(headers) && !headers.every((pair) => Array.isArray(pair) && pair.length === 2)))
     throw invalidHeadersError('pass an object, a Headers, or a list of [name, value]')
   if (Array.isArray(headers)) return headers
-  // Detect a `Headers` object by its `forEach` method instead of `instanceof`, because each library and each JavaScript realm has
-  // its own `Headers` class.
+  // `instanceof` would not work, because each library and each realm has its own `Headers` class.
   if (typeof fieldOf(headers, 'forEach') !== 'function') return Object.entries(headers)
   const pairs: Pair[] = []
   ;(headers as ReadonlyMap<string, string>).forEach((value, name) => void pairs.push([name, value]))
@@ -51,13 +44,13 @@ function pairsOf(headers: GivenHeaders): readonly Pair[] {
 
 const invalidHeadersError = (reason: string): ClientError => new ClientError('option-invalid', `The headers cannot be sent: ${reason}.`)
 
-/** Looks up a header case-insensitively. `name` must be lowercase. */
+/** `name` must be lowercase. */
 export function getHeader(fields: HeaderFields, name: string): string | undefined {
   for (const each in fields) if (each.toLowerCase() === name) return fields[each]
   return undefined
 }
 
-/** Returns the headers without those listed in `names`, which must be lowercase. Returns the same object if there is nothing to remove. */
+/** `names` must be lowercase. Returns the same object if there is nothing to remove. */
 export function omitHeaders(fields: HeaderFields, names: readonly string[]): HeaderFields {
   for (const name in fields)
     if (names.includes(name.toLowerCase()))
@@ -65,7 +58,6 @@ export function omitHeaders(fields: HeaderFields, names: readonly string[]): Hea
   return fields
 }
 
-/** Merges two sets of headers. A header in `overrides` replaces a header with the same name in `fields`. */
 export function mergeHeaders(fields: HeaderFields, overrides: HeaderFields): HeaderFields {
   const names = Object.keys(overrides).map((name) => name.toLowerCase())
   return { ...omitHeaders(fields, names), ...overrides }

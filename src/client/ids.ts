@@ -21,10 +21,7 @@ const pairOf = (bits: number): string => pairs[bits & 1_023] as string
 const idsPerMsMax = 2 ** 15
 const wordsPerId = 4
 
-/**
- * Creates an id generator that reads the time from `now`. If the clock stops or moves backwards, the ids keep
- * increasing from the last id.
- */
+/** If the clock stops or moves backwards, the ids keep increasing from the last id. */
 export function createIdGenerator(now: () => number): () => string {
   const nextWord = randomWords()
   let [lastMs, time, count] = [-1, '', 0]
@@ -42,10 +39,7 @@ export function createIdGenerator(now: () => number): () => string {
 
 export const newId = createIdGenerator(() => Date.now())
 
-/**
- * Creates a function that returns 32 random bits per call. `randomUUID` is not used, because it is missing on web pages
- * that are served without TLS.
- */
+/** Each word has 32 bits. `randomUUID` is missing on web pages that are served without TLS. */
 function randomWords(): () => number {
   // Fetch many random words at once, because a call to `getRandomValues` takes about 15 µs even for a few bytes.
   const words = new Uint32Array(1_024)

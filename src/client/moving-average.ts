@@ -24,7 +24,7 @@ export class MovingAverage {
     return this.#value
   }
 
-  /** Returns the average, decayed to the time `now`. Returns null before the first sample. */
+  /** The average, decayed to the time `now`. Null before the first sample. */
   value(now: number): number | null {
     return this.#value === null ? null : this.#value * Math.exp((this.#observedAt - now) / this.#windowMs)
   }

@@ -4,7 +4,7 @@
  */
 import { errorMessage, fieldOf, textFieldOf } from '../std/errors/thrown-values.ts'
 
-/** The maximum number of `cause` links to follow. A user's `fetch` may throw an error whose causes form a cycle. */
+/** A user's `fetch` may throw an error whose causes form a cycle. */
 const causesMax = 8
 
 function rootCauseOf(error: unknown): unknown {
@@ -22,7 +22,6 @@ function errorCodeOf(error: unknown): string {
   return typeof root === 'string' ? root : textFieldOf(root, 'code') || textFieldOf(root, 'message')
 }
 
-/** Returns a readable reason for a failed `fetch`, from the system error code or otherwise from the error message. */
 export function reasonOf(error: unknown): string {
   const code = errorCodeOf(error)
   return explanations.get(code) ?? errorMessage(code || rootCauseOf(error))
@@ -37,10 +36,7 @@ const explanations: ReadonlyMap<string, string> = new Map([
   ['ERR_SSL_WRONG_VERSION_NUMBER', 'it speaks http, not https (ERR_SSL_WRONG_VERSION_NUMBER)'],
 ])
 
-/**
- * Errors that a retry cannot fix: an unknown host, a TLS failure such as an untrusted certificate, a port that browsers
- * block, or a redirect loop.
- */
+/** A retry cannot fix an unknown host, a TLS failure, a port that browsers block, or a redirect loop. */
 const permanentPattern =
   /ENOTFOUND|bad port|CERT|UNABLE_TO_VERIFY|WRONG_VERSION_NUMBER|redirect count exceeded|maximum redirect|TooManyRedirects/
 /** Errors which mean that no connection was established, so the request was never sent. */
@@ -54,10 +50,7 @@ export function wasNeverSent(error: unknown): boolean {
   return isPermanent(error) || notConnectedPattern.test(errorCodeOf(error))
 }
 
-/**
- * Extracts the status and headers of a response that a dispatcher has converted into an error, as undici's RetryAgent
- * does for 429 and 5xx. Returns status 0 for any other error.
- */
+/** A dispatcher may convert a response into an error, as undici's RetryAgent does. Any other error gets status 0. */
 export function responseHeadIn(error: unknown): { readonly status: number; readonly field: (name: string) => string | null } {
   const root = rootCauseOf(error)
   const status = fieldOf(root, 'statusCode')

@@ -26,22 +26,16 @@ const latencyWindowMs = 10_000
 const cooldownMsMin = 20
 const cooldownMsMax = 2_000
 const exclusiveProbeMs = 250
-/** For load balancing, a refused request counts as waiting on its node for this multiple of the average latency of the served requests. */
+/** A refusal counts as a waiting request for this multiple of the average latency of the served requests. */
 const refusalLatencyFactor = 2
-/**
- * When the client estimates a node's load, each refusal counts as a waiting request for a while. This is the default
- * for that duration, in milliseconds. It applies until a request has been served and a latency is known.
- */
+/** How long a refusal counts until a request has been served and a latency is known. */
 const refusalMsDefault = 1_000
 
 export class Node {
   readonly url: string
   readonly latency = new MovingAverage(latencyWindowMs)
   inFlight = 0
-  /**
-   * The number of requests that this node had recently refused, as of the time `refusedAt`. Load balancing counts them
-   * as requests that are waiting at the node. The number decays from that time on.
-   */
+  /** The recent refusals as of `refusedAt`. The number decays from that time on. */
   refusals = 0
   refusedAt = 0
   /** The failed reply that put the node into cooldown. Null while the node is available. */
@@ -58,9 +52,8 @@ export class Node {
 }
 
 export interface Clock {
-  /** Returns a monotonic time, in milliseconds. */
   readonly now: () => number
-  /** Returns a random number that is at least 0 and less than 1. */
+  /** Like `Math.random`. */
   readonly random: () => number
 }
 
@@ -70,10 +63,8 @@ export class NodeSelector {
   readonly #clock: Clock
   readonly #all: readonly Node[]
   #available: Node[]
-  /** The reply that describes the most recent failure of any node. */
   lastFailure: Reply | null = null
   readonly #waiters = new Set<() => void>()
-  /** The average latency of served requests across all nodes. */
   readonly #servedLatency = new MovingAverage(latencyWindowMs)
 
   constructor(urls: readonly string[], clock: Clock) {
@@ -86,14 +77,14 @@ export class NodeSelector {
     return this.#all.length
   }
 
-  /** True if at least one node is available, so that requests do not depend on probing a failed node. */
+  /** True if requests do not depend on probing a failed node. */
   get hasAvailable(): boolean {
     return this.#available.length > 0
   }
 
   /**
-   * Selects a node for one request, and waits for a node if necessary. Returns null if no node is usable by `endAt`, if
-   * the signal aborts, or if all nodes have failed permanently.
+   * Waits for a node if necessary. Returns null if no node is usable by `endAt`, if the signal aborts, or if all nodes
+   * have failed permanently.
    *
    * The nodes in `excluded` are never selected, and the list must not contain all nodes. The caller must report the
    * result with `recordSuccess`, `recordRefusal`, `recordFailure` or `recordAbandoned`.
@@ -109,8 +100,7 @@ export class NodeSelector {
       if (now >= endAt || signal?.aborted === true || all.every(({ failure }) => isPermanent(failure?.error))) return null
       await this.#waitForChange(Math.min(...all.map(({ cooldownUntil }) => cooldownUntil), endAt) - now, signal)
       now = this.#clock.now()
-      // Do not send a request after the caller has stopped waiting. The request would only make it uncertain whether the command
-      // was applied.
+      // A request after the caller has stopped waiting would only make it uncertain whether the command was applied.
       if (now >= endAt || signal?.aborted) return null
     }
   }
@@ -122,10 +112,7 @@ export class NodeSelector {
     this.#recordResponse(node)
   }
 
-  /**
-   * Records that the node responded after `ms` milliseconds but did not serve the request. The node stays available,
-   * because the request itself may be at fault.
-   */
+  /** The node stays available, because the request itself may be at fault. */
   recordRefusal(node: Node, ms: number): void {
     const now = this.#clock.now()
     if (this.#servedLatency.last !== null) node.latency.observe(Math.max(ms, this.#refusalMs), now)
@@ -157,10 +144,7 @@ export class NodeSelector {
     this.#wake()
   }
 
-  /**
-   * Records that a request was abandoned after `ms` milliseconds without a reply. This proves only that the node's
-   * latency is at least `ms`, so it does not count as a failure.
-   */
+  /** An abandoned request is no failure. It proves only that the node's latency is at least `ms`. */
   recordAbandoned(node: Node, ms: number): void {
     node.inFlight -= 1
     if (ms > (node.latency.value(this.#clock.now()) ?? 0)) node.latency.observe(ms, this.#clock.now())
@@ -173,8 +157,8 @@ export class NodeSelector {
   #choose(now: number, excluded: readonly Node[]): Node | null {
     const available = without(this.#available, excluded)
     const hasChoice = available.length > 0
-    // Do not use a request to probe a failed node if the request has already waited for an unresponsive node, because the failed
-    // node may be unresponsive too. The exception is when no other node is available.
+    // A request that has already waited for an unresponsive node probes only if no other node is available, because the
+    // failed node may be unresponsive too.
     if (this.#available.length < this.#all.length && (excluded.length === 0 || !hasChoice)) {
       const isDue = ({ failure, isProbing, cooldownUntil }: Node): boolean =>
         failure !== null && cooldownUntil <= now && !(isProbing && hasChoice)
@@ -205,10 +189,7 @@ export class NodeSelector {
     return last === null ? refusalMsDefault : Math.max(1, refusalLatencyFactor * last)
   }
 
-  /**
-   * Returns how many of a node's recent refusals still count toward its load, as if they were waiting requests. The
-   * number decays exponentially, so each refusal counts for `#refusalMs` on average and no timer is needed.
-   */
+  /** The number decays exponentially, so each refusal counts for `#refusalMs` on average and no timer is needed. */
   #refusalsOf({ refusals, refusedAt }: Node, now: number): number {
     return refusals === 0 ? 0 : refusals * Math.exp((refusedAt - now) / this.#refusalMs)
   }

@@ -16,10 +16,7 @@ import { type Dispatcher, dispatch } from './undici-dispatch.ts'
 import type { Fetch, FetchInit } from './single-request.ts'
 import { replyBytesMax } from './response-body.ts'
 
-/**
- * The global symbol under which `fetch` finds its dispatcher, for each major version of the undici that Node.js
- * bundles. With any other version, the client does not call the dispatcher directly, and uses `fetch` instead.
- */
+/** Where `fetch` finds its dispatcher, by the major version of the bundled undici. Other versions get no fast path. */
 const dispatcherKeys: Readonly<Record<number, symbol>> = {
   6: Symbol.for('undici.globalDispatcher.1'),
   7: Symbol.for('undici.globalDispatcher.1'),
@@ -47,9 +44,8 @@ export function platformFetch(): Fetch {
     const redirects = reply.status >= 300 && reply.status <= 308
     if (!redirects && reply.headers.get('content-encoding') === null) return reply
     fetchOnlyOrigins.add(origin)
-    // The response is a redirect or is compressed, which only the real `fetch` can handle. Repeat a redirected request or a GET
-    // with the real `fetch`. Do not repeat a command whose response is compressed, because the command has already taken effect.
-    // The retry is left to the caller, which then knows that the command may have been applied.
+    // Only the real `fetch` can handle a redirect or compression. A command whose response is compressed has already
+    // taken effect, so its retry is left to the caller, which then knows that the command may have been applied.
     return redirects || init.method === 'GET' ? globalThis.fetch(url, init) : reply
   }
 }
@@ -63,9 +59,8 @@ export const streamingFetch: Fetch = (url, init) => {
 let cached: { readonly fetch: unknown; readonly key: symbol | undefined } | undefined
 
 /**
- * Returns the undici dispatcher that the built-in `fetch` of Node.js uses. The built-in `fetch` is recognized by a
- * module path in the function's source text. Returns undefined for any other `fetch`, and before the first call to
- * `fetch` has created the dispatcher.
+ * The built-in `fetch` is recognized by a module path in its source text. Returns undefined for any other `fetch`, and
+ * before the first call to `fetch` has created the dispatcher.
  */
 function dispatcherOfFetch(): Dispatcher | undefined {
   const { fetch } = globalThis
@@ -77,10 +72,7 @@ function dispatcherOfFetch(): Dispatcher | undefined {
   return cached.key === undefined ? undefined : (Reflect.get(globalThis, cached.key) as Dispatcher | undefined)
 }
 
-/**
- * Returns the headers for a request that bypasses `fetch` and goes directly to undici. Returns null if `fetch` would
- * not send the given headers unchanged.
- */
+/** Returns the headers for the fast path, or null if `fetch` would not send the given headers unchanged. */
 function plainHeaders({ method, headers }: FetchInit): Record<string, string> | null {
   const names = new Set<string>()
   for (const [originalName, value] of Object.entries(headers)) {

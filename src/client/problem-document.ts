@@ -5,7 +5,6 @@ import { wasNeverSent } from './network-error.ts'
 
 export type Problem = Readonly<Record<string, unknown>> & { readonly code: ErrorCode }
 
-/** Returns the problem document in the reply, or null if the body is not a problem document. */
 export function problemOf({ text }: Reply): Problem | null {
   const document = documentOf(text)
   return typeof document?.['code'] === 'string' ? (document as Problem) : null
@@ -14,7 +13,6 @@ export function problemOf({ text }: Reply): Problem | null {
 /** Returns true if Headrace has written the reply. The JSON of a proxy or a hook may also have a `code`. */
 export const isFromHeadrace = (reply: Reply): boolean => String(problemOf(reply)?.['type']).startsWith('urn:headrace:error:')
 
-/** Parses `text` as a JSON object. Returns null if the text is not valid JSON or is a primitive value. */
 export function documentOf(text: string): Readonly<Record<string, unknown>> | null {
   try {
     const value: unknown = JSON.parse(text)
@@ -24,10 +22,7 @@ export function documentOf(text: string): Readonly<Record<string, unknown>> | nu
   }
 }
 
-/**
- * Returns true if a final reply means that the node served the request. The outcome of a rejected or failed command
- * counts as served, even if its HTTP status is an error.
- */
+/** The outcome of a rejected or failed command counts as served, even if its HTTP status is an error. */
 export function isServed({ status, text }: Reply): boolean {
   if (status < 400) return true
   const outcome = documentOf(text)?.['status']

@@ -13,19 +13,16 @@ import { errorMessage, isInstance } from '../std/errors/thrown-values.ts'
 import { ClientError } from './error.ts'
 
 export interface QueryParameters {
-  /**
-   * The URL query string that preserves the types of all input values. The query's input schema then receives the same
-   * input as from a direct call of `app.query`.
-   */
+  /** Preserves the types of all values, so the schema receives the same input as from `app.query`. */
   readonly exact: string
   /**
-   * An alternative query string, for an input schema that parses strings: every value is a string, and null fields are
-   * omitted. Null if it would equal the type-preserving query string (`exact`), or would lose part of the input.
+   * An alternative for a schema that parses strings: every value is a string, and null fields are omitted. Null if it
+   * would equal `exact`, or would lose part of the input.
    */
   readonly asText: string | null
 }
 
-/** Encodes a query's input as query strings. Throws 'parameter-invalid' if the input cannot be sent. */
+/** Throws 'parameter-invalid' if the input cannot be sent. */
 export function parametersOf(input: unknown): QueryParameters {
   const value = jsonValueOf(input)
   if (!isObject(value) || Array.isArray(value)) return { exact: asInput(value), asText: null }
@@ -71,7 +68,7 @@ function escaped(text: string): string {
   return encodeURIComponent(text).replace(/%20|[!'()]/g, (found) => (found === '%20' ? '+' : `%${found.charCodeAt(0).toString(16)}`))
 }
 
-/** Returns the input after a round trip through JSON. Throws 'parameter-invalid' for values that JSON would silently drop or change. */
+/** Throws 'parameter-invalid' for values that a round trip through JSON would silently drop or change. */
 function jsonValueOf(input: unknown): unknown {
   if (input === undefined) throw new ClientError('parameter-invalid', 'A query needs an input: pass {} if it has no fields.')
   const paths = new Map<unknown, string>()

@@ -8,7 +8,6 @@
  * This file does not use `URL`, because React Native implements it only partially.
  */
 
-/** The properties of a `fetch` response that show whether the request was redirected. */
 export interface Redirectable {
   readonly status: number
   readonly headers: { get(name: string): string | null }
@@ -26,7 +25,6 @@ export interface Redirect {
 
 const redirectStatuses: ReadonlySet<number> = new Set([301, 302, 303, 307, 308])
 
-/** Returns the redirect that a reply shows, or undefined if the request to `requestUrl` was not redirected. */
 export function redirectOf(reply: Redirectable, requestUrl: string): Redirect | undefined {
   const { status, redirected, url = '' } = reply
   if (reply.type === 'opaqueredirect') return { to: '', followed: false }
@@ -45,10 +43,7 @@ export function isCausedByRedirect({ to, followed }: Redirect, url: string, stat
   return (status === 401 || status === 403) && hadCredentials && originOf(normalizeUrl(to)) !== originOf(normalizeUrl(url))
 }
 
-/**
- * Returns an error message that names the URL that the client should use. `url` is the app's base URL, and `path` is
- * the path of the route.
- */
+/** Names the URL that the client should use. `url` is the app's base URL, and `path` is the path of the route. */
 export function redirectAdvice({ to }: Redirect, url: string, path: string): string {
   if (to === '') return `${url} redirects, and the platform does not expose the target. Use the URL that it redirects to.`
   const route = stripQuery(path)

@@ -20,10 +20,9 @@ interface ReadResult {
   readonly value?: Uint8Array | string | undefined
 }
 
-/** The maximum size of a response body that the client accepts, in bytes. */
 export const replyBytesMax = 64 * 1024 ** 2
 
-/** Returns the body as text, or null if it exceeds `replyBytesMax`. Reads in chunks if possible, because a response may be endless. */
+/** Returns null if the body exceeds `replyBytesMax`. Reads in chunks if possible, because a response may be endless. */
 export async function readBodyText(reply: ReplyBody): Promise<string | null> {
   const reader = typeof TextDecoder === 'function' ? readerOf(reply.body) : null
   if (reader === null) {
@@ -47,7 +46,7 @@ export async function readBodyText(reply: ReplyBody): Promise<string | null> {
   return null
 }
 
-/** Returns a reader for the chunks of a body, or null if the body is not a stream. */
+/** Returns null if the body is not a stream. */
 export function readerOf(body: ReplyBody['body']): ReturnType<WebStream['getReader']> | null {
   if (body === null || body === undefined) return null
   if (typeof fieldOf(body, 'getReader') === 'function') return (body as WebStream).getReader()

@@ -7,9 +7,7 @@
  * (proposal A6) work the same way.
  */
 
-/** The maximum number of retries that a client can save up in its retry budget. */
 export const reserveMax = 100
-/** The number of retries that are added to the client's retry budget per second, regardless of the number of calls. */
 export const refillPerSecond = 10
 
 export class RetryBudget {
@@ -17,24 +15,17 @@ export class RetryBudget {
   #reserve = reserveMax
   #refilledAt: number
 
-  /** `share` is the fraction of a retry that each call adds to the retry budget, such as 0.2. `Infinity` allows every retry. */
+  /** `share` is the fraction of a retry that each call deposits, such as 0.2. `Infinity` allows every retry. */
   constructor(share: number, now: number) {
     this.#share = share
     this.#refilledAt = now
   }
 
-  /**
-   * Adds a fraction of one retry to the client's retry budget. Called at the start of each client call, so that every
-   * call earns that fraction.
-   */
   deposit(): void {
     this.#reserve = Math.min(reserveMax, this.#reserve + this.#share)
   }
 
-  /**
-   * Withdraws one retry from the retry budget's reserve. Returns false if the reserve is too low, in which case the
-   * request must not be retried.
-   */
+  /** Returns false if the reserve is too low, in which case the request must not be retried. */
   tryWithdraw(now: number): boolean {
     this.#reserve = Math.min(reserveMax, this.#reserve + ((now - this.#refilledAt) / 1_000) * refillPerSecond)
     this.#refilledAt = now

@@ -26,10 +26,7 @@ export interface Request<Result> {
   readonly path: string
   readonly headers: Record<string, string>
   readonly body: string | null
-  /**
-   * Parses a reply into a result. Returns undefined if the reply is not a valid response to this request, such as a
-   * page from another server.
-   */
+  /** Returns undefined if the reply is not a valid response to this request, such as a page from another server. */
   readonly read: (reply: Reply) => Result | undefined
   /**
    * If true, sends `Prefer: wait` so that the node responds with 202 before the attempt times out. The client can then
@@ -40,8 +37,8 @@ export interface Request<Result> {
   /** Returns the GET request that checks a silent node while this command is its oldest. */
   readonly healthCheck?: () => Pick<Request<Result>, 'path' | 'headers'>
   /**
-   * The timeout for one attempt, in milliseconds. Use `Infinity` if `fetch` enforces its own timeouts. Default: half of
-   * the remaining time, so that time is left to try another node.
+   * The timeout for one attempt. Use `Infinity` if `fetch` enforces its own timeouts. Default: half of the remaining
+   * time, so that time is left to try another node.
    */
   readonly replyMsMax?: number
   /** If true, the first attempt that times out keeps running, and its reply is still accepted. */
@@ -51,12 +48,11 @@ export interface Request<Result> {
    * true if a response is only a refusal by one node. The attempt on the other node may then still succeed.
    */
   readonly hedge?: { readonly kind: 'command' | 'query'; readonly isRefusal: (result: Result, reply: Reply) => boolean } | undefined
-  /** Called with each reply that causes a retry. */
   readonly onRetry?: (reply: Reply) => void
 }
 
 export interface SendLimits {
-  /** The timeout for all attempts together, in milliseconds. */
+  /** The timeout for all attempts together. */
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
   /** If true, the signal only prevents further attempts. A request that is already in flight is awaited instead of aborted. */
@@ -64,10 +60,7 @@ export interface SendLimits {
 }
 
 export interface SendResult<Value> {
-  /**
-   * The parsed result. Undefined if the client gave up first, for example because of the timeout, the retry budget or a
-   * permanent error.
-   */
+  /** Undefined if the client gave up, for example because of the timeout, the retry budget or a permanent error. */
   readonly result: Value | undefined
   /** The reply to the last attempt. */
   readonly reply: Reply
@@ -85,22 +78,14 @@ interface SlowAttempt {
 export interface RetryLoopOptions {
   readonly urls: readonly string[]
   readonly fetch: Fetch
-  /** The allowed retries of refused requests, as a fraction of all calls. See `RetryBudget`. */
   readonly retryShare: number
   readonly clock?: Clock
 }
 
-/** The maximum timeout for one attempt, in milliseconds, if the request does not set `replyMsMax`. */
 const replyMsMaxDefault = 20_000
-/**
- * The maximum timeout for an attempt that probes a failed node while other nodes are available. It is short, so that a
- * node that hangs does not delay a call for long.
- */
+/** Limits a probe while other nodes are available, so that a node that hangs does not delay a call for long. */
 const probeMsMax = 3_000
-/**
- * The maximum number of nodes that one request waits on at the same time. This counts the unresponsive nodes and the
- * node of the newest attempt.
- */
+/** Counts the unresponsive nodes and the node of the newest attempt. */
 const concurrentAttemptsMax = 3
 /** An attempt is extended in steps of this length, so that a node that dies meanwhile is noticed. */
 const extensionMs = 500
@@ -108,10 +93,7 @@ const extensionMs = 500
 const extendedShareMax = 0.75
 const pauseMsMin = 20
 const pauseMsMax = 1_000
-/**
- * After this many unexpected or unreadable replies, the client assumes that the URL or the `fetch` implementation is
- * wrong, and stops retrying.
- */
+/** After this many unexpected or unreadable replies, the URL or the `fetch` implementation is taken to be wrong. */
 const unexpectedRepliesMax = 3
 
 /** Returns true if a retry of the same request may get a different response. */
@@ -132,7 +114,7 @@ export class RetryLoop {
   readonly #clock: Clock
   readonly #nodes: NodeSelector
   readonly #budget: RetryBudget
-  /** The detectors of unresponsive nodes, one per kind of request. Null if the client has only one node. */
+  /** Null if the client has only one node. */
   readonly #detectors: Readonly<Record<'command' | 'query', UnresponsiveNodeDetector>> | null
 
   constructor(options: RetryLoopOptions) {
@@ -210,8 +192,7 @@ export class RetryLoop {
       if (status === 0 ? reply.unreadable === true || reply.redirect !== undefined : !isRetryableStatus(status)) unexpectedReplies += 1
       const pauseMs = (retryAfterMs ?? 0) + (attempt === 0 && !refused ? 0 : this.#backoffMs(attempt))
       const canRetry = unexpectedReplies < unexpectedRepliesMax && now() + pauseMs < endAt && signal?.aborted !== true
-      // If the command may have been applied, retry even if the retry budget is used up. Giving up would leave the caller without
-      // the outcome.
+      // A command that may have been applied is retried beyond the budget, or the caller would be left without the outcome.
       const mayBeApplied = inDoubt || (slow !== null && request.method === 'POST')
       if (!canRetry || (refused && !mayBeApplied && !this.#budget.tryWithdraw(now()))) return { result: undefined, reply, inDoubt }
       request.onRetry?.(reply)
@@ -222,9 +203,8 @@ export class RetryLoop {
   }
 
   /**
-   * Makes further attempts of a request while a slow attempt, which has timed out, keeps running. The first final
-   * response wins, and the other attempts are aborted. A refusal is returned only after both the slow attempt and the
-   * further attempts have ended.
+   * Makes further attempts while a slow attempt keeps running. The first final response wins, and the other attempts
+   * are aborted. A refusal is returned only after both the slow attempt and the further attempts have ended.
    *
    * In the result, `shouldRetry` is true if the slow attempt finally failed on a node that had been unresponsive. That
    * node may be working again, so another attempt is worthwhile.
@@ -307,7 +287,7 @@ export class RetryLoop {
   }
 }
 
-/** Returns the retry delay that an overloaded node requests, in milliseconds. Returns null if the reply is not such a refusal. */
+/** Returns the delay in milliseconds that an overloaded node requests, or null if the reply is not such a refusal. */
 function retryAfterRefusal(reply: Reply): number | null {
   const problem = problemOf(reply)
   if (reply.status !== 429 && !limitErrorCodes.has(problem?.code)) return null
@@ -318,10 +298,7 @@ function readResult<Result>(request: Request<Result>, reply: Reply): Result | un
   return reply.status === 0 || isRetryableStatus(reply.status) ? undefined : request.read(reply)
 }
 
-/**
- * Builds the `Prefer` header. The node may wait half of the attempt's timeout for the outcome. It needs the other half
- * to persist the command and respond with 202.
- */
+/** The node may wait half of the attempt's timeout. It needs the other half to persist the command and respond with 202. */
 function preferOf(limitMs: number): string {
   return `wait=${Math.max(1, Math.floor(limitMs / 2_000))}`
 }
@@ -336,9 +313,8 @@ const unsentReply: Reply = {
 }
 
 /**
- * Returns the reply for a request that was never sent because no node was available. It reuses the failure of another
- * request as the reason. An 'outcome-unknown' failure is not reused, because it applies only to the other request's
- * command.
+ * A request that found no node reuses the failure of another request as its reason, except for 'outcome-unknown', which
+ * applies only to the other request's command.
  */
 function unsentReplyAfter(failure: Reply | null): Reply {
   if (failure === null) return unsentReply

@@ -12,7 +12,6 @@ import type { SendLimits, SendResult, RetryLoop } from './retry-loop.ts'
 import type { HeaderFields } from './types.ts'
 
 export interface Call extends SendLimits {
-  /** The name of the command or query. */
   readonly name: string
   readonly headers: HeaderFields
 }
@@ -30,7 +29,7 @@ const queryHedge = {
   isRefusal: (_: unknown, { status }: Reply) => status === 401 || status === 403 || status === 404,
 } as const
 
-/** Sends a command and waits for its outcome. `body` is the input as JSON text. Throws `ClientError`. */
+/** `body` is the input as JSON text. Throws `ClientError`. */
 export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, body: string | null): Promise<Outcome> {
   const { name, headers, timeoutMs, signal } = call
   const storedId = unquoted(id)
@@ -74,7 +73,6 @@ export async function sendCommand(retryLoop: RetryLoop, call: Call, id: string, 
 /** The error codes which mean that the query's schema refused the input or threw an exception. */
 export const schemaErrorCodes: ReadonlySet<unknown> = new Set(['input-invalid', 'handler-failed'])
 
-/** Sends a query and returns its result. Throws `ClientError`. */
 export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asText }: QueryParameters): Promise<unknown> {
   const endAt = performance.now() + call.timeoutMs
   const send = (parameters: string, limits: SendLimits) => {
@@ -86,9 +84,8 @@ export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asTex
     result === 'refused' && schemaErrorCodes.has(problemOf(reply)?.code)
   checkUrlLength(call.name, exact)
   let sent = await send(exact, call)
-  // After a schema error, retry the query with every input value as a string. There are two possible reasons for the error. The
-  // schema may expect strings. Or a node of an earlier release may have taken the URL parameter `$json` for an input field, which
-  // a strict schema refuses as unknown.
+  // After a schema error, retry with every value as a string. The schema may expect strings. Or a node of an earlier
+  // release may have taken `$json` for an input field, which a strict schema refuses.
   if (asText !== null && isSchemaError(sent) && performance.now() < endAt) {
     const second = await send(asText, { ...call, timeoutMs: endAt - performance.now() })
     if (!isSchemaError(second)) sent = second
@@ -101,7 +98,6 @@ export function queryPathOf(name: string, parameters: string): string {
   return parameters === '' ? `/queries/${name}` : `/queries/${name}?${parameters}`
 }
 
-/** Builds the error for a failed query. `exact` is the input in the form of URL parameters. */
 export function queryErrorOf(call: Call, exact: string, reply: Reply): ClientError {
   const error = errorOf(call, queryPathOf(call.name, ''), { result: undefined, reply, inDoubt: false })
   const isTooLong = error.status === 414 || (error.status === 431 && exact.length > JSON.stringify(call.headers).length)
@@ -119,18 +115,12 @@ function tooLongMessage(parameters: string): string {
   return `its input takes ${parameters.length} bytes in the URL, which is too long. Request less at a time, or raise the node's headerBytesMax and the limit of each proxy.`
 }
 
-/**
- * Returns the id in the form that a node stores. If an id is in quotation marks, like an ETag, the node uses only the
- * text between them.
- */
+/** If an id is in quotation marks, like an ETag, a node stores only the text between them. */
 function unquoted(id: string): string {
   return /^"((?:[^"\\]|\\.)*)"/.exec(id)?.[1]?.replace(/\\(.)/g, '$1') ?? id
 }
 
-/**
- * Parses the reply to a command. Returns 'refused' for a final refusal, whose reason is in the reply. Returns undefined
- * if the reply is not a valid response to the command.
- */
+/** Returns 'refused' for a final refusal, and undefined if the reply is not a valid response to the command. */
 function readOutcome(reply: Reply, id: string): Outcome | 'pending' | 'refused' | undefined {
   if (reply.hadOutcome === true) return 'pending'
   const document = documentOf(reply.text)
@@ -149,18 +139,12 @@ function readQueryResult(reply: Reply): { readonly value: unknown } | 'refused' 
   }
 }
 
-/**
- * Treats any 4xx reply as a refusal, because a gateway or proxy may refuse a request in its own format. A 5xx reply is
- * a refusal only if it has a problem document.
- */
+/** Any 4xx reply is a refusal, because a proxy may refuse in its own format. A 5xx reply needs a problem document. */
 export function readRefusal(reply: Reply): 'refused' | undefined {
   return reply.status >= 400 && (reply.status < 500 || problemOf(reply) !== null) ? 'refused' : undefined
 }
 
-/**
- * Builds the error for a failed call. `path` is the path of the last request. For a command, `id` is its id, and
- * `isPersisted` is true if a node has stored it durably.
- */
+/** `path` is the path of the last request. `isPersisted` is true if a node has stored the command durably. */
 function errorOf(
   { name, signal, headers }: Call,
   path: string,
@@ -185,7 +169,6 @@ function errorOf(
   return new ClientError(isRedirected ? 'url-redirected' : (problem?.code ?? codeOf(reply)), `${name}: ${reason}`, options)
 }
 
-/** Returns the error code for a reply that has no problem document. */
 function codeOf({ status, unreadable }: Reply): ClientError['code'] {
   if (status === 0 && unreadable !== true) return 'node-unreachable'
   return status >= 400 && status < 500 ? 'refused' : 'answer-unreadable'
@@ -195,7 +178,6 @@ export function waitAbortedError(name: string, signal: AbortSignal, options: Cli
   return new ClientError('wait-aborted', `The wait for ${name} was aborted.`, { ...options, cause: signal.reason })
 }
 
-/** The maximum number of characters of an unexpected reply that an error message quotes. */
 const quotedMax = 60
 
 function describeFailure({ url, status, text, error, unreadable }: Reply, problem: Problem | null): string {

@@ -20,9 +20,9 @@ const entriesMax = 100
 const listBytesMax = 7_000
 /** The bytes of an entry beside its query: the number, the ticket and the digest. */
 const entryBytes = 62
-/** Changes within this time share one request, in milliseconds. */
+/** Changes within this time share one request. */
 const coalesceMs = 10
-/** How long a change waits for further tickets, and for the first results of the open stream. In milliseconds. */
+/** How long a change waits for further tickets, and for the first results of the open stream. */
 const settleMsMin = 500
 /**
  * The wait for results doubles while it is too short. A member that needs longer than this gets a stream of its own,

@@ -30,34 +30,29 @@ export interface Reply {
   /** The HTTP status, or 0 if no complete reply arrived. */
   readonly status: number
   readonly text: string
-  /** The delay from the Retry-After header, in milliseconds. Null if the reply specifies no delay. */
+  /** Null if the reply specifies no delay. */
   readonly retryAfterMs: number | null
-  /** The error that prevented a complete reply. */
   readonly error?: unknown
   /** True if no reply arrived before the deadline. The node may be slow, or may hang. */
   readonly timedOut?: boolean
-  /** Set if the request has timed out but is still in flight. The code that receives this reply must eventually call `inFlight.abort`. */
+  /** Set if the request has timed out but is still in flight. The receiver must eventually call `inFlight.abort`. */
   readonly inFlight?: InFlightRequest
   /** True if an undici dispatcher sent the request more than once. The reply then belongs to the last attempt. */
   readonly repeated?: boolean
   /** True if the response contained a command's outcome, but an undici dispatcher discarded the body. */
   readonly hadOutcome?: boolean
-  /**
-   * True if a response arrived, but reading it failed with an error that does not indicate a broken connection. The
-   * `fetch` implementation may have a bug.
-   */
+  /** True if reading a response failed although the connection seems intact. The `fetch` implementation may have a bug. */
   readonly unreadable?: boolean
-  /** Set if the server at `url` redirected the request. */
   readonly redirect?: Redirect | undefined
 }
 
 export interface InFlightRequest {
-  /** The eventual reply. The promise may reject, or may never settle. */
+  /** The promise may reject, or may never settle. */
   readonly reply: Promise<Reply>
   readonly abort: () => void
 }
 
-/** Sends one request, and calls `deadline.end()` before it returns. If `deadline` is null, only the timeouts of `fetch` apply. */
+/** Calls `deadline.end()` before it returns. If `deadline` is null, only the timeouts of `fetch` apply. */
 export async function sendRequest(
   fetch: Fetch,
   url: string,
@@ -108,7 +103,7 @@ export async function readReply(fetched: Promise<FetchReply>, url: string, path:
   }
 }
 
-/** Converts a Retry-After header to milliseconds. Accepts both a number of seconds and a date (RFC 9110, section 10.2.3). */
+/** Accepts both a number of seconds and a date (RFC 9110, section 10.2.3). */
 function retryAfterOf(value: string | null): number | null {
   if (value === null) return null
   const ms = /^\d+(\.\d+)?$/.test(value) ? Number(value) * 1_000 : Date.parse(value) - Date.now()

@@ -74,7 +74,6 @@ export interface Watch<Result> extends AsyncGenerator<Result, void, undefined> {
  */
 export type WithAnyHeaders<Options> = Omit<Options, 'headers'> & { readonly headers?: HeadersOption | undefined }
 
-/** The name and the type information of a command or a query. */
 interface TypedCall {
   readonly name: string
   readonly types?: { readonly input: unknown; readonly result: unknown; readonly code?: string | undefined } | undefined

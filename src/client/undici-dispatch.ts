@@ -20,7 +20,7 @@ interface Abortable {
   abort(reason: Error): void
 }
 
-/** Sends the request and buffers the reply. Stops reading as soon as the body exceeds `bytesMax`. */
+/** Stops reading as soon as the body exceeds `bytesMax`. */
 export function dispatch(
   dispatcher: Dispatcher,
   request: DispatchRequest,
@@ -33,10 +33,7 @@ export function dispatch(
   })
 }
 
-/**
- * Creates the undici handler for one request. Like the handler of `fetch`, it is a plain object, because an interceptor
- * may copy its properties.
- */
+/** Like the handler of `fetch`, this is a plain object, because an interceptor may copy its properties. */
 function createHandler(
   resolve: (reply: FetchReply) => void,
   reject: (error: unknown) => void,
@@ -47,7 +44,7 @@ function createHandler(
   const reply = new BufferedReply()
   let bytes = 0
   let request: Abortable | undefined
-  // The listener does not have to be removed, because the signal belongs only to this request and is garbage-collected with it.
+  // The listener need not be removed, because the signal belongs only to this request.
   signal?.addEventListener('abort', () => {
     reject(signal.reason)
     request?.abort(signal.reason)
@@ -118,10 +115,7 @@ class BufferedReply implements FetchReply {
     return text
   }
 
-  /**
-   * Marks the reply as too long, by exposing its buffered chunks as a stream in `body`. `readBodyText` enforces its
-   * size limit on streams, so it then reports that the reply exceeds the limit.
-   */
+  /** Exposes the buffered chunks as a stream in `body`, on which `readBodyText` enforces its size limit. */
   markTooLong(): this {
     const chunks = this.chunks.values()
     this.body = { getReader: () => ({ read: async () => ({ done: false, value: chunks.next().value }), cancel: async () => {} }) }

@@ -24,39 +24,28 @@ export const waitingMsMax = 10_000
 /** A health check counts as failed while its response is later than this. A full listen backlog delays it by a second. */
 const checkMsMax = 1_500
 const checkIntervalMs = 2_500
-/** Replaces `checkMsMax` and `checkIntervalMs` while another node is serving requests, because that node is then the better choice. */
+/** Replaces `checkMsMax` and `checkIntervalMs` while another node is serving requests, and so is the better choice. */
 const checkMsMaxBesideOthers = 500
 /** Nodes that became unresponsive for the same reason are expected to recover within this many milliseconds of each other. */
 const recoverySpreadMs = 100
 const pollMs = 50
-/**
- * The fraction of an unresponsive node's requests that are also sent to another node as probes, while no node is
- * serving requests. At least one probe is sent per `silentMsMax`.
- */
+/** The fraction of requests that are hedged while no node is serving. At least one probe is sent per `silentMsMax`. */
 const probeShare = 0.2
 /**
- * Limits how many of an unresponsive node's pending requests are also sent to another node in each periodic check,
- * oldest first. Resending all of them at once would delay the oldest requests. And if the node recovers, the remaining
- * requests need no second attempt.
+ * Limits how many requests each poll hedges, oldest first. Resending all at once would delay the oldest requests. And
+ * if the node recovers, the remaining requests need no second attempt.
  */
 const hedgedPerPollMin = 24
 const hedgedPerPollShare = 0.1
-/**
- * The client periodically checks for unresponsive nodes. At most this many milliseconds between two checks count toward
- * a node's unresponsive time, because a longer gap may mean that this process was paused.
- */
+/** A longer gap between two polls does not count toward a node's silence, because this process may have been paused. */
 const pollGapMsMax = 200
 
-/** A pending request that is monitored in order to detect an unresponsive node. */
 export interface WatchedRequest {
   readonly node: Node
   readonly check: HealthCheck | undefined
-  /** The request's deadline. It is expired early if the request's node is found to be unresponsive. */
+  /** Expired early if the node is found to be unresponsive. */
   deadline: Deadline | null
-  /**
-   * This request's deadline is cut short if its node becomes unresponsive. True if another node was serving requests
-   * when that happened.
-   */
+  /** True if another node was serving requests when the deadline was expired early. */
   othersResponsive: boolean
   /** True if the node has responded with any status, even after the request's deadline. */
   hasResponse: boolean
@@ -67,14 +56,11 @@ class NodeWaits {
   readonly requests = new Set<WatchedRequest>()
   readonly progressAge = new HeartbeatAge<number>()
   /**
-   * A counter whose changes restart the measurement of how long the node has been unresponsive. It increases when the
-   * node serves a request, and when a request is sent to the node while no other request is pending.
+   * A change restarts the measurement of the silence. The counter increases when the node serves a request, and when a
+   * request is sent while no other request is pending.
    */
   progress = 0
-  /**
-   * How long this node had been unresponsive when another node served a request, in milliseconds. Null if no other node
-   * has served a request recently.
-   */
+  /** How long this node had been silent when another node served a request. Null if none has done so recently. */
   otherServedAtMs: number | null = null
   probes = 0
   servedAt = Number.NEGATIVE_INFINITY
@@ -97,10 +83,7 @@ class NodeWaits {
 type CheckResult = 'passed' | 'missing' | 'failed'
 export type HealthCheck = (deadline: Deadline) => Promise<CheckResult>
 
-/**
- * Detects unresponsive nodes for one kind of request. Commands and queries need separate detectors, because a node that
- * cannot reach the owner still responds to queries.
- */
+/** Commands and queries need separate detectors, because a node that cannot reach the owner still responds to queries. */
 export class UnresponsiveNodeDetector {
   readonly #now: () => number
   readonly #waits = new Map<Node, NodeWaits>()
@@ -112,10 +95,7 @@ export class UnresponsiveNodeDetector {
     this.#now = now
   }
 
-  /**
-   * Starts to monitor a request to `node`. The monitoring ends when `unwatch` is called, or when the request's deadline
-   * is expired early because the node is unresponsive.
-   */
+  /** The monitoring ends when `unwatch` is called, or when the request's deadline is expired early. */
   watch(node: Node, check?: HealthCheck): WatchedRequest {
     const request: WatchedRequest = { node, check, deadline: null, othersResponsive: false, hasResponse: false }
     let waits = this.#waits.get(node)
@@ -143,7 +123,7 @@ export class UnresponsiveNodeDetector {
     return waits !== undefined && (waits.hasPassed === true || this.#now() - waits.servedAt < silentMsMax)
   }
 
-  /** Records that a node has served a request. A refusal does not count as served. */
+  /** A refusal does not count as served. */
   recordServed(node: Node): void {
     const waits = this.#waits.get(node)
     this.#hasServed = true

@@ -41,7 +41,7 @@ interface LoopListener {
 const backoffMsMin = 250
 const backoffMsMax = 10_000
 const retryMsMax = 300_000
-/** The fraction of the delay that applies before an attempt on another node. It still spreads the watchers of a stopped node. */
+/** The share of the delay before an attempt on another node. It still spreads the watchers of a stopped node. */
 const failoverShare = 0.1
 /** The timeout of an attempt if there are several nodes. It doubles each time it expires, because the query may be slow. */
 const attemptMsMin = 2_000
@@ -51,7 +51,6 @@ const attemptMsMax = 20_000
 const sharedFailuresMax = 2
 
 export class WatchLoop {
-  /** The newest result. Null until the first result arrives. */
   #newest: WatchResult | null
   readonly #request: WatchRequest
   readonly #signal: AbortSignal

@@ -49,10 +49,7 @@ export const pageStreamsMax = 4
 /** The open HTTP/1 streams of this page, with their origins. */
 const pageStreams = new Map<Deadline, string>()
 
-/**
- * Reads the stream of one query, and calls `onResult` for each result. A `problem` event is returned as the text of a
- * reply. With `onTicket`, the request asks for a ticket in place of the results.
- */
+/** A `problem` event is returned as the text of a reply. With `onTicket`, asks for a ticket in place of the results. */
 export function readStream(
   fetch: Fetch,
   url: string,

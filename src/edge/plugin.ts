@@ -67,8 +67,7 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
   try {
     await mount(fastify, { served, lifetime, limits, prefix, operations, console })
   } catch (error) {
-    // Release the app here, because a server that failed to start is never closed. The app's child processes would otherwise keep
-    // this process alive.
+    // A server that failed to start is never closed, and the app's child processes would keep this process alive.
     await release()
     throw error
   }
@@ -99,8 +98,7 @@ async function mount(
     notFound: hasOwnPrefix,
   })
   registerConsoleBesideCallers(fastify, edge, console, operations, { isUsersServer: true })
-  // Start the app in the background, because recovery may take longer than Fastify's plugin timeout. Until the app has started,
-  // the routes respond with 503, and /readyz reports the reason.
+  // Start in the background, because recovery may exceed Fastify's plugin timeout. Until then, the routes respond with 503.
   if (served.apart) detach(startAndMonitor(served, edge, lifetime))
   const sweep = createIdleSweeper(fastify.server, lifetime)
   fastify.addHook('preClose', async () => {
@@ -118,10 +116,7 @@ async function mount(
   onListening(fastify.server, (url) => served.listens(url + edge.prefix, operatorPort?.url ?? null))
 }
 
-/**
- * Starts the app, and records in the edge when the app has started or has failed. The server keeps running after a
- * failure, because it also serves the user's own routes.
- */
+/** The server keeps running after the app has failed, because it also serves the user's own routes. */
 async function startAndMonitor(served: ServedApp, edge: Edge, lifetime: Lifetime): Promise<void> {
   let isLoaded = false
   let failure: unknown
@@ -158,8 +153,7 @@ async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: 
   const loaded = served.load()
   if (pluginTimeout === 0) return loaded
   if ((await withTimeout(loaded, pluginTimeout / 3)) !== timedOut) return
-  // The app's file is still loading. Other Fastify plugins may be slow too, so check the file again when they have finished. If
-  // loading it has failed by then, the server fails to start.
+  // Other plugins may be slow too, so check again when they have finished. A load error by then fails the server's start.
   fastify.addHook('onReady', async () => {
     await withTimeout(loaded, 0)
   })

@@ -41,7 +41,7 @@ import { Subscriptions } from '../watch/subscriptions.ts'
 import { isBundled, version } from './package-info.ts'
 import { startInProcess } from './partitions-in-process.ts'
 
-/** How long to wait for the query connections to close, in milliseconds. A database server may be unresponsive. */
+/** The wait is limited, because a database server may be unresponsive. */
 const readersCloseMsMax = 500
 
 type ReadersByPartition = ReadonlyMap<number | undefined, Readers>
@@ -138,10 +138,7 @@ export class HeadraceApp implements App {
     return () => void (this.#addresses.delete(address) && this.#announceAddress())
   }
 
-  /**
-   * Reports this node's address to the owner. If several HTTP servers serve the app, a server that Headrace created is
-   * preferred, and then a plugin that has an operator port.
-   */
+  /** Of several HTTP servers, one that Headrace created is preferred, and then a plugin that has an operator port. */
   #announceAddress(): void {
     const all = [...this.#addresses]
     const address =
@@ -204,7 +201,7 @@ export class HeadraceApp implements App {
   }
 
   async #stop(): Promise<void> {
-    // If the app is already running, stop it without awaiting anything first, so that commands submitted after this call are refused.
+    // Stop a running app without awaiting anything first, so that commands submitted after this call are refused.
     const running = this.#running ?? (await this.#starting?.catch(() => null)) ?? null
     try {
       await running?.owner.stop()
@@ -317,10 +314,7 @@ export class HeadraceApp implements App {
     }
   }
 
-  /**
-   * Submits a command and resolves with its outcome. If `keep` is true, resolves with null instead when the command is
-   * persisted before it has an outcome.
-   */
+  /** If `keep` is true, resolves with null when the command is persisted before it has an outcome. */
   #send(message: CommandMessage, keep: boolean, signal: AbortSignal | undefined): Promise<Settled | null> {
     let handle: Taken | undefined
     const outcome = new Promise<Settled | null>((resolve, reject) => {
@@ -329,8 +323,7 @@ export class HeadraceApp implements App {
     })
     if (signal === undefined) return outcome
     return abortable(outcome, signal).catch((error: unknown) => {
-      // The caller has aborted, so persist its command, which ends the caller's wait. Otherwise the owner would count the caller
-      // as waiting until the command is applied.
+      // Persist the command, or the owner would count the aborted caller as waiting until the command is applied.
       if (signal.aborted && !keep) handle?.keep()
       throw error
     })
@@ -348,10 +341,7 @@ export class HeadraceApp implements App {
 
 const callNames = { command: ['id', 'tenant', 'caller', 'signal'], query: ['tenant', 'caller', 'signal'] }
 
-/**
- * Checks at run time the arguments that only TypeScript would otherwise check. Throws 'command-unknown',
- * 'query-unknown' or 'option-unknown'.
- */
+/** Checks at run time what otherwise only TypeScript would check. */
 function checkCall(method: string, kind: 'command' | 'query', called: { readonly name: string }, options: object): void {
   if (typeof called?.name !== 'string') {
     const received = typeof called === 'string' ? 'its name' : called === null ? 'null' : `a value of type ${typeof called}`

@@ -1,6 +1,5 @@
 /**
- * Builds the OpenAPI 3.1 description that GET /openapi.json returns, from the schemas of the app's commands and
- * queries.
+ * Builds the OpenAPI 3.1 description that GET /openapi.json returns.
  *
  * Input schemas are converted with the Standard JSON Schema extension (`schema['~standard'].jsonSchema`). If the schema
  * library lacks this extension, or cannot express a schema in JSON Schema, the description allows any input.
@@ -16,7 +15,6 @@ import { parameters, responseHeaders, responses, schemas } from './shared-compon
 
 export type JsonSchema = Record<string, unknown>
 
-/** Returns the JSON Schema of the input that a caller sends, or {} if the schema library cannot provide one. */
 export function inputSchema(schema: StandardSchemaV1): JsonSchema {
   const standard = schema['~standard'] as StandardSchemaV1.Props & Partial<StandardJSONSchemaV1.Props>
   try {
@@ -27,10 +25,7 @@ export function inputSchema(schema: StandardSchemaV1): JsonSchema {
   }
 }
 
-/**
- * Rewrites a schema's internal `$ref` pointers, so that they still resolve when the schema is embedded in the OpenAPI
- * document at `basePath`.
- */
+/** Rewrites a schema's internal `$ref` pointers, so that they still resolve when the schema is embedded at `basePath`. */
 function rebaseRefs(schema: JsonSchema, basePath: string): JsonSchema {
   const rebase = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(rebase)
@@ -111,12 +106,8 @@ function queryParameters(schema: Readonly<Record<string, unknown>>): object[] {
   ]
 }
 
-/** The security requirements and error codes that all authenticated routes share. */
 interface RouteSecurity {
-  /**
-   * The OpenAPI security requirements. Each header that identifies the caller is listed as a separate alternative,
-   * because only the app knows which combination of headers it requires.
-   */
+  /** Each identifying header is a separate alternative, because only the app knows which combination it requires. */
   readonly security: { readonly security?: readonly JsonSchema[] }
   readonly codes: readonly ErrorCode[]
 }
@@ -129,10 +120,7 @@ function routeSecurityOf({ identify }: DescribedApp): RouteSecurity {
   }
 }
 
-/**
- * Describes the 200 response of a command. The list of rejection codes is incomplete, because the codes that handlers
- * pass to `reject()` are known only at compile time.
- */
+/** The list of rejection codes is incomplete, because the codes of `reject()` are known only at compile time. */
 function outcomeResponse(rejections: readonly string[]): JsonSchema {
   if (rejections.length === 0) return ref('responses', 'Outcome')
   const codes = rejections.map((code) => `\`${code}\``).join(', ')
@@ -307,10 +295,7 @@ const healthRoutes = {
   },
 }
 
-/**
- * Removes the health and metrics routes from a serialized OpenAPI description. Used by a server that serves these
- * routes on another port.
- */
+/** Removes the health and metrics routes, for a server that serves them on another port. */
 export function withoutHealth(text: string): string {
   const document = JSON.parse(text) as { readonly paths: object }
   const paths = Object.entries(document.paths).filter(([path]) => !Object.hasOwn(healthRoutes, path))
@@ -324,7 +309,7 @@ export interface DescribedApp {
   readonly identify: Pick<IdentifyOptions, 'headers'> | null
 }
 
-/** Builds the complete OpenAPI document of an app. All paths are relative to `prefix`. */
+/** All paths are relative to `prefix`. */
 export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
   const commands = [...app.commands.values()].filter((command) => !isInternal(command))
   const queries = publicQueriesOf(app.queries)

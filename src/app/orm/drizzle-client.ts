@@ -4,7 +4,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { queryMysql } from './mysql-driver.ts'
 import type { OrmSession } from './session.ts'
 
-/** Creates the client for a session. Inside a transaction, the client also has `rollback()`. */
+/** Inside a transaction, the client also has `rollback()`. */
 export type CreateClient = (session: OrmSession, isTransaction: boolean) => object
 
 /** Returns the members of a `mysql2` connection that Drizzle uses. */

@@ -117,7 +117,7 @@ const zoneCheckOf = (property: string) => async (database: ReadDatabase) => {
   return `has the timestamp '${property}', which Drizzle and tables would read as different times, because the server's time zone is not UTC. Use datetime, or set time_zone = '+00:00' in Drizzle's sessions and pass sessionsInUtc: true to tableOf.`
 }
 
-/** Returns true if `KeyOf` says `id` although the key is another column. The table then needs `.key()`, because `get(id)` would find no row. */
+/** If `KeyOf` says `id` although the key is another column, `get(id)` would find no row, so the table needs `.key()`. */
 function isMistakenForId(engine: OrmEngine, columns: Description['columns'], key: string): boolean {
   const column = columns[key] as DrizzleColumn
   return key !== 'id' && 'id' in columns && (!column.primary || (engine === 'postgres' && 'codec' in column))

@@ -114,7 +114,6 @@ function elementConversion(engine: OrmEngine, column: DrizzleColumn, depth: numb
   return { toDatabase, fromDatabase, json: /Jsonb?$/.test(columnType) }
 }
 
-/** Returns the function that turns a stored value into the driver value. */
 function driverValueOf(engine: OrmEngine, type: string): Convert {
   if (engine === 'sqlite') return toBuffer
   if (type.endsWith('[]')) {

@@ -8,7 +8,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 /** Each earlier prerelease of 1.0 has other sessions, or maps values in another way. */
 const releaseCandidateMin = 6
 
-/** Returns the major version of Drizzle. Throws 'option-invalid' if the version is not supported. */
+/** Throws 'option-invalid' if the version is not supported. */
 export function drizzleMajorVersion(version: string = npmVersion): 0 | 1 {
   if (version.startsWith('0.')) return 0
   const isEarly = version.startsWith('1.0.0-') && Number(/^1\.0\.0-rc\.(\d+)/.exec(version)?.[1] ?? 0) < releaseCandidateMin

@@ -88,10 +88,9 @@ export function kyselyFor<Tables>(handle: DatabaseHandle, options: KyselyOptions
   })
 }
 
-/** A transaction or one of its savepoints. Both are transactions of the session, so no name of the app reaches the database. */
+/** A transaction or a savepoint. Both are transactions of the session, so no name of the app reaches the database. */
 interface Nested {
   readonly session: OrmSession
-  /** The name that the app has given the savepoint. */
   readonly name?: string | undefined
 }
 

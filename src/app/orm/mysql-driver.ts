@@ -3,7 +3,6 @@ import type { MysqlOrmResult } from '../../databases/orm-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { OrmSession } from './session.ts'
 
-/** The options of `mysql2` that determine how values are converted. */
 export interface MysqlConversionOptions {
   readonly timezone?: string | undefined
   readonly dateStrings?: boolean | readonly string[] | undefined

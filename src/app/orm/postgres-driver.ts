@@ -9,7 +9,6 @@ export interface PostgresTypes {
 }
 
 export interface PostgresQueryOptions {
-  /** If true, each row is an array. Otherwise it is an object, keyed by column name. */
   readonly asArrays?: boolean
   /** Default: the global type parsers of `pg`. */
   readonly types?: PostgresTypes | undefined

@@ -28,7 +28,7 @@ export class OrmSession {
     return this.engine === 'sqlite' && 'insertMany' in this.#database
   }
 
-  /** Sends a statement, and returns its result. If the server refuses the statement, throws the error of the engine's driver. */
+  /** If the server refuses the statement, throws the error of the engine's driver. */
   async query<Engine extends OrmEngine>(
     sql: string,
     params: readonly unknown[],
@@ -50,7 +50,6 @@ export class OrmSession {
     return result as OrmResults[Engine]
   }
 
-  /** Runs `body` in a transaction of the ORM. */
   async transaction<T>(body: (session: OrmSession) => Promise<T>): Promise<T> {
     const session = await this.begin()
     try {
@@ -88,8 +87,8 @@ export class OrmSession {
   }
 
   /**
-   * Undoes this session's transaction. Never rejects, so that the caller can throw the error that caused the rollback.
-   * A failed rollback still fails the command, as every failed call does.
+   * Never rejects, so that the caller can throw the error that caused the rollback. A failed rollback still fails the
+   * command, as every failed call does.
    */
   async rollBack(): Promise<void> {
     const level = this.#level
@@ -133,7 +132,7 @@ const metSetting = /^read ?(?:uncommitted|committed|write)$/i
 const isolationAdvice =
   ', and lock the rows that you read, with FOR UPDATE. The option isolation of postgres() sets the level of all commands'
 
-/** Throws 'statement-refused' if an ORM's transaction has a setting, such as a strict isolation level, that a savepoint cannot have. */
+/** Throws 'statement-refused' for a setting that a savepoint cannot have, such as a strict isolation level. */
 export function refuseTransactionSettings(settings: object | undefined): void {
   const [name] = Object.entries(settings ?? {}).find(([, value]) => value !== undefined && !metSetting.test(String(value))) ?? []
   if (name !== undefined)
@@ -143,17 +142,14 @@ export function refuseTransactionSettings(settings: object | undefined): void {
     )
 }
 
-/** Returns the engine of a database handle. Throws 'option-invalid' unless ORMs support that engine. */
+/** Throws 'option-invalid' unless ORMs support the handle's engine. */
 export function engineOf(caller: string, handle: DatabaseHandle): OrmEngine {
   const engine = (handle as Partial<DatabaseHandle> | undefined)?.engine
   if (engine === 'postgres' || engine === 'mysql' || engine === 'sqlite') return engine
   throw new HeadraceError('option-invalid', `The first argument of ${caller} must be the result of postgres(), mysql() or sqlite().`)
 }
 
-/**
- * Returns a function that creates the ORM client for a database object. The commands of a batch may share that object, and
- * then share its client until `evict` is called.
- */
+/** The commands of a batch may share a database object, and then share its ORM client until `evict` is called. */
 export function binderOf<Client>(
   engine: OrmEngine,
   create: (session: OrmSession, evict: () => void) => Client,

@@ -41,7 +41,7 @@ export class TransactionLevel {
   }
 }
 
-/** Returns the top level of a database object, which all ORM clients on that object share. */
+/** All ORM clients on a database object share its top level. */
 export function topLevelOf(database: ReadDatabase): TransactionLevel {
   const level = (ormTopLevels.get(database) as TransactionLevel | undefined) ?? new TransactionLevel(null)
   ormTopLevels.set(database, level)

@@ -12,7 +12,6 @@ import { Namespace } from './namespace.ts'
 import type { CacheStats } from './stats.ts'
 import { Tiers } from './tiers.ts'
 
-/** The namespace that a cache uses when the caller does not specify one. */
 const mainNamespace = 'main'
 
 export class Cache extends Namespace {
@@ -77,10 +76,7 @@ export class Cache extends Namespace {
     return loadHotKeys(this.#tiers)
   }
 
-  /**
-   * Invalidates all keys, including the keys of every namespace that this process uses. Works like calling
-   * `namespace(…).clear()` on each namespace.
-   */
+  /** Invalidates all keys, including the keys of every namespace that this process uses. */
   override async clear(): Promise<void> {
     const others = [...this.#namespaces.values()].filter((each) => each !== this)
     await Promise.all([super.clear(), ...others.map((each) => each.clear())])
@@ -95,7 +91,7 @@ export class Cache extends Namespace {
         local.flights.close(error)
         local.flush()
       }
-      // Wait until the load leases are released. Otherwise other processes would have to wait until the leases expire.
+      // Without this wait, other processes would have to wait until the load leases expire.
       if (this.#tiers.shared) await withTimeout(lifetime.settled(), limits.storeTimeoutMs)
       await this.#tiers.close()
       deadlines.close()
@@ -103,10 +99,7 @@ export class Cache extends Namespace {
   }
 }
 
-/**
- * Returns the cache options that apply to the main namespace, including `serializer` and `freeze`. The other namespaces
- * inherit the numeric options.
- */
+/** These options apply to the main namespace. The other namespaces inherit only the numeric options. */
 function namespaceOptionsOf(options: CacheOptions): NamespaceOptions {
   const picked: Record<string, unknown> = {}
   for (const name of namespaceNames) {

@@ -3,7 +3,6 @@ import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import { type LockEngine, type LockStatus, readWriteLimit } from './contract.ts'
 import { checkKey } from './options.ts'
 
-/** The maximum number of keys in one listing. */
 export const listKeysMax = 100_000
 
 export interface LockListing {
@@ -44,7 +43,7 @@ export async function listLocks(engine: LockEngine, options: ListLocksOptions = 
   return found.map(toListing).sort((a, b) => (a.key < b.key ? -1 : 1))
 }
 
-/** Returns the lock of one key, or null if the key has no holders and no waiters. */
+/** Returns null if the key has no holders and no waiters. */
 export async function findLock(engine: LockEngine, key: string): Promise<LockListing | null> {
   const found = engine.status === undefined ? (await engine.list(listKeysMax)).find((each) => each.key === key) : await engine.status(key)
   return found ? toListing(found) : null

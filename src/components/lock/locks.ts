@@ -56,7 +56,7 @@ export interface Locks {
   break(key: string, options?: { readonly id?: string | undefined }): Promise<number>
   /** The number of leases that this process holds, and the number of its callers that are waiting for a lock. */
   readonly counts: { readonly held: number; readonly waiting: number }
-  /** Aborts the signals of all leases and releases the leases, rejects all waiting callers with 'lock-closed', and closes the engine. */
+  /** Aborts and releases all leases, rejects all waiting callers with 'lock-closed', and closes the engine. */
   close(): Promise<void>
 }
 
@@ -68,7 +68,6 @@ export function createLocks(engine: LockEngine, options: LocksOptions = {}): Loc
   return new EngineLocks(engine, options)
 }
 
-/** The number of permits to acquire, and the permit limit of the key. */
 interface PermitRequest {
   readonly permits: number
   readonly limit: number
@@ -77,12 +76,12 @@ interface PermitRequest {
 const exclusive: PermitRequest = { permits: readWriteLimit, limit: readWriteLimit }
 const shared: PermitRequest = { permits: 1, limit: readWriteLimit }
 /**
- * A fencing token that is this many microseconds ahead of the local wall clock must stem from a minimum that a caller
- * has set (`tokenFloor`). Such a token does not raise the minimum token of other lock keys.
+ * A token this many microseconds ahead of the wall clock must stem from a caller's `tokenFloor`, and does not raise the
+ * minimum token of other keys.
  */
 const tokenAheadMax = 86_400_000_000
 
-/** The numbers of held leases and waiting callers across all `Locks` objects of this process, by engine name. */
+/** The counts of all `Locks` objects of this process, by engine name. */
 const totals = { held: new Totals(), waiting: new Totals() }
 
 class EngineLocks implements Locks, HeldLockOwner {
@@ -96,10 +95,7 @@ class EngineLocks implements Locks, HeldLockOwner {
   readonly #countHeld: (count: number) => number
   readonly #countWaiting: (count: number) => number
   #nextId = 0
-  /**
-   * The highest fencing token that this process has seen. New tokens of every key are higher than this value, even if
-   * the engine has lost data.
-   */
+  /** New tokens of every key are higher than this value, even if the engine has lost data. */
   #highestToken = 0
 
   constructor(engine: LockEngine, options: LocksOptions) {
@@ -182,7 +178,7 @@ class EngineLocks implements Locks, HeldLockOwner {
 
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
-      // Wait for the calls in flight, which may still acquire or release a lock. The current holders keep their locks until then.
+      // The calls in flight may still acquire or release a lock. The current holders keep their locks until these calls end.
       await this.#lifetime.settled()
       await Promise.all([...this.#heldLocks.values()].map((lock) => lock.close()))
       await this.#lifetime.settled()
@@ -213,7 +209,6 @@ class EngineLocks implements Locks, HeldLockOwner {
     )
   }
 
-  /** Acquires the keys. Returns null if a key is not free and the caller does not want to wait. */
   async #tryAcquire(keys: readonly string[], share: PermitRequest, settings: AcquireSettings): Promise<Lease | null> {
     this.#lifetime.throwIfClosed()
     settings.signal?.throwIfAborted()
@@ -224,8 +219,7 @@ class EngineLocks implements Locks, HeldLockOwner {
       const locks = await this.#acquireKeys(missing, share, settings, deadline)
       if (locks === null) return null
       if (!this.#lifetime.isClosed && locks.every((lock) => lock.held)) return new MultiKeyLease(locks)
-      // This process was paused for so long that a lease expired before it could be returned to the caller. Release the lock
-      // keys, and retry until the deadline.
+      // This process was paused for so long that a lease expired before it could be returned. Retry until the deadline.
       await this.#releaseAll(locks)
       this.#lifetime.throwIfClosed()
       if (this.clock.now() >= deadline) {
@@ -296,8 +290,7 @@ class EngineLocks implements Locks, HeldLockOwner {
   }
 
   async #acquireKey(key: string, share: PermitRequest, settings: AcquireSettings, deadline: number): Promise<HeldLock | null> {
-    // A lease may cover several keys, which are acquired one at a time. The lock client may have been closed since the previous
-    // key was acquired.
+    // The keys are acquired one at a time, so `close` may have been called since the previous key.
     this.#lifetime.throwIfClosed()
     const { ttlMs } = settings
     const requestedAt = this.clock.now()
@@ -381,10 +374,7 @@ class EngineLocks implements Locks, HeldLockOwner {
   }
 }
 
-/**
- * Adds a hint to a lock timeout when this process itself holds the key. The usual cause is a lease that was not passed
- * on, or not released.
- */
+/** If this process itself holds the key, the usual cause is a lease that was not passed on, or not released. */
 function withHeldHereHint(error: unknown, key: string): unknown {
   if (!HeadraceError.is(error) || error.code !== 'lock-timeout') return error
   return new HeadraceError('lock-timeout', `${error.message} A lease of this process holds it now.`, {

@@ -11,34 +11,25 @@ export function partitionOf(key: string, partitions: number): number {
   return partitionHash(key) % partitions
 }
 
-/** The partition numbers for messages without a key. */
 export const keylessPartitions: readonly number[] = Object.values(sharedPartitions)
 export const lowestPartition = Math.min(...keylessPartitions)
 
-/**
- * The header that holds a message's priority if it is not 'normal'. It cannot collide with the headers of users, whose
- * names must not contain a colon.
- */
+/** Holds a priority other than 'normal'. The names of users' headers must not contain a colon, so they cannot collide. */
 export const priorityHeader = 'headrace:priority'
 /** The header that instructs the consumer to store the status of the message (see `status/status.ts`). */
 export const trackHeader = 'headrace:track'
 export const isTracked = ({ headers }: { readonly headers: MessageHeaders }): boolean => headers[trackHeader] !== undefined
 
-/** The properties of a topic that determine the partition of each message. */
 export type Partitioning = Pick<QueueTopic, 'partitions' | 'isFirstFormat'>
 
 /**
- * Returns the partition of a key in a topic. A topic in the first storage format keeps its old hash function.
- * Otherwise, new messages could overtake queued messages with the same key, and the partition numbers in inbox rows
- * would no longer match.
+ * A topic in the first storage format keeps its old hash function. Otherwise, new messages could overtake queued
+ * messages with the same key, and the partition numbers in inbox rows would no longer match.
  */
 export const partitionOfKey = (key: string, { partitions, isFirstFormat }: Partitioning): number =>
   isFirstFormat === true ? hash32(key) % partitions : partitionOf(key, partitions)
 
-/**
- * Returns the partition for a message with this key and these headers. In a topic in the first storage format, all
- * messages without a key and with normal priority go to the same ordered partition.
- */
+/** In the first storage format, all messages without a key and with normal priority go to the same ordered partition. */
 export function partitionOfMessage(key: string, topic: Partitioning, headers: MessageHeaders = {}): number {
   if (key !== '') return partitionOfKey(key, topic)
   const priority = headers[priorityHeader]
@@ -46,10 +37,7 @@ export function partitionOfMessage(key: string, topic: Partitioning, headers: Me
   return topic.isFirstFormat === true ? partitionOfKey(key, topic) : sharedPartition
 }
 
-/**
- * Returns all partition numbers of a topic: first the ordered partitions from 0 upwards, then the partitions for
- * messages without a key.
- */
+/** The ordered partitions come first, and then the partitions for messages without a key. */
 export const allPartitions = (partitions: number): number[] => [
   ...Array.from({ length: partitions }, (_, index) => index),
   ...keylessPartitions,

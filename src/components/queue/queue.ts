@@ -54,17 +54,14 @@ import { type Published, TopicProducer } from './producer/topic-producer.ts'
 import { createTopicAdmin, type TopicAdmin } from './topic-admin.ts'
 
 export interface QueueOptions extends Optional<QueueLimits>, OldQueueOptions {
-  /** The engine that stores the messages, such as `sqliteQueue(…)` or `postgresQueue(…)`. Closing the queue also closes the engine. */
+  /** The engine, such as `sqliteQueue(…)` or `postgresQueue(…)`. Closing the queue also closes the engine. */
   readonly engine: QueueEngine
   /**
    * Determines what `publish` does if a partition holds `messagesMax` messages, or if too many messages are in flight.
    * With 'refuse' it rejects immediately, and with 'wait' it waits for capacity. Default: 'refuse'.
    */
   readonly onFull?: OnFull | undefined
-  /**
-   * Called with errors that a consumer recovers from automatically, such as an unavailable engine. By default, these
-   * errors are emitted as process warnings.
-   */
+  /** Called with errors that a consumer recovers from, such as an unavailable engine. Default: emits a process warning. */
   readonly onError?: ((error: HeadraceError) => void) | undefined
   /** The source of random numbers for the jitter of retries. Default: Math.random. */
   readonly random?: (() => number) | undefined
@@ -88,10 +85,7 @@ export interface DeclareOptions {
 export interface RunOptions extends Optional<ConsumerLimits>, OldRunOptions {
   /** The consumer group that this consumer belongs to. Default: 'default'. */
   readonly group?: string | undefined
-  /**
-   * The number of messages per partition to hold in memory. By default, the number is tuned automatically from
-   * measurements, up to `prefetchMax`.
-   */
+  /** The number of messages per partition to hold in memory. Default: tuned from measurements, up to `prefetchMax`. */
   readonly prefetch?: number | undefined
 }
 
@@ -155,10 +149,7 @@ class MessageQueue implements Queue {
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
   readonly #topics = new Map<string, Promise<OpenedTopic>>()
-  /**
-   * The topics that are open. A topic keeps its first producer, because the messages of a second producer could
-   * overtake those of the first.
-   */
+  /** A topic keeps its first producer, because the messages of a second producer could overtake those of the first. */
   readonly #opened = new Map<string, OpenedTopic>()
   readonly #lifetime = new Lifetime(queueClosed)
   /** This lifetime ends when the engine has been closed. */
@@ -216,8 +207,7 @@ class MessageQueue implements Queue {
     const topic = await this.engine.declare({ name, partitions, groups, messagesMax, reusesIds })
     if (reusesIds === true && topic.reusesIds === undefined)
       throw new HeadraceError('queue-unsupported', `The engine '${this.engine.engine}' cannot reuse ids.`)
-    // If publishers are waiting for this topic to open, let them continue before the newly declared topic is registered. Wait in
-    // a loop, because a second attempt to open the topic may start in the meantime.
+    // Let the publishers that wait for this topic continue first. A second attempt to open it may start in the meantime.
     let opening: Promise<OpenedTopic> | undefined
     while (opening !== this.#topics.get(name)) {
       opening = this.#topics.get(name)
@@ -271,9 +261,8 @@ class MessageQueue implements Queue {
   #publish(name: string, value: unknown, options: PublishOptions = {}): Promise<Published> {
     const publishing = this.#publishWhenOpen(name, value, options)
     const signal = options?.signal
-    // Handle the abort signal here only while the topic is not open yet, because an open topic's producer handles the signal
-    // itself. A publish in a transaction must not return early on an abort, because its statement could then run after the
-    // transaction has ended.
+    // An open topic's producer handles the signal itself. A publish in a transaction must not return early on an abort,
+    // because its statement could then run after the transaction has ended.
     if (!(signal instanceof AbortSignal) || this.#opened.has(name) || options.transaction !== undefined) return publishing
     return withAbort(publishing, signal, (): never => {
       throw signal.reason
@@ -284,8 +273,7 @@ class MessageQueue implements Queue {
     this.#lifetime.throwIfClosed()
     const opened = this.#opened.get(name)
     try {
-      // Serialize the message before the first `await`, because the caller may modify the value as soon as `publish` has returned
-      // its promise.
+      // Serialize before the first `await`, because the caller may modify the value as soon as `publish` has returned.
       let message = newMessage(value, options, opened?.topic ?? unopenedTopic, this.#limits.messageBytesMax, Date.now())
       const { signal, transaction } = options
       const { topic, producer } = await this.#getOrOpen(name)
@@ -295,8 +283,7 @@ class MessageQueue implements Queue {
       if (transaction === undefined) return await producer.publish(message, signal)
       return await publishInTransaction(transaction, topic, message)
     } catch (error) {
-      // Do not count a publish that the caller aborted as refused. Also skip unknown topics, so that their names do not become
-      // metric labels.
+      // An aborted publish is not refused. Unknown topics are skipped, so that their names do not become metric labels.
       if (HeadraceError.is(error) && this.#opened.has(name))
         publish('headrace:queue-publish', () => ({
           topic: name,
@@ -333,7 +320,7 @@ class MessageQueue implements Queue {
     const { topic } = await this.#getOrOpen(name)
     // Report an unknown group immediately. Otherwise, only the consumer's background loops would detect it later.
     if (!(await topic.groups()).includes(group)) throw groupUnknown(name, group)
-    // Check again that the queue is open, because a `close()` that was called during the awaits above would not close this consumer.
+    // A `close()` during the awaits above would not close this consumer.
     this.#lifetime.throwIfClosed()
     const { random = Math.random, onError } = this.#options
     const consumption = new Consumption({

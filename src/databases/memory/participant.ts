@@ -84,8 +84,7 @@ export class MemoryParticipant implements Participant {
     if (!gidPattern.test(start.gid)) throw new HeadraceError('option-invalid', `'${start.gid}' is not a gid.`)
     if (start.signal?.aborted === true) throw waitAbortedError('a branch')
     await this.#call('begin', start.gid, () => undefined)
-    // Open the simulated session only if the client has received the response to `begin`, because a real server terminates the
-    // session of a lost connection.
+    // Open the session only if the client got the response, because a real server ends the session of a lost connection.
     if (this.#isKilled || this.store.down) throw this.#unavailableError()
     const session = this.store.open(start.gid, start.epochs ?? [])
     this.#sessions.add(session)
@@ -244,8 +243,7 @@ export class MemoryParticipant implements Participant {
         try {
           await this.#call('prepare', gid, () => store.prepare(session))
         } finally {
-          // If the branch was not prepared, end its session on the simulated server. Keep the session if a delayed prepare
-          // request is still on its way to that server.
+          // End the session of an unprepared branch, unless a delayed prepare request is still on its way.
           if (open() && !this.#lateSessions.has(session)) store.end(session)
         }
       },
@@ -264,7 +262,7 @@ export class MemoryParticipant implements Participant {
     }
   }
 
-  /** The sessions whose client has given up on a call that will still take effect, because the `late` fault was injected. */
+  /** The sessions whose client has given up on a call that will still take effect, because of the `late` fault. */
   readonly #lateSessions = new Set<Session>()
 
   async #commit(session: Session, decision: Decision | undefined): Promise<void> {
@@ -302,8 +300,7 @@ export class MemoryParticipant implements Participant {
       throw unknownOutcomeError
     }
     if (fault === 'late') {
-      // In about half of the commits that the simulation delays (when `lateMs` is even), the marker and decision rows are already
-      // written, and other sessions must wait for these rows.
+      // In about half of the delayed commits, the marker and decision rows are already written, and block other sessions.
       const holdsRows = (this.#options.lateMs?.() ?? 0) % 2 === 0
       if (holdsRows) {
         try {
@@ -328,7 +325,7 @@ export class MemoryParticipant implements Participant {
   async #call<T>(call: MemoryCall, gid: string, action: () => T): Promise<T> {
     await this.#simulateRequest(call)
     const fault = this.#fault(call, gid)
-    // The callback that injects faults may have killed this simulated database client.
+    // The `fault` callback may have killed this client.
     if (this.#isKilled) throw this.#unavailableError()
     if (fault === 'refused') throw new HeadraceError('sql-busy', `Memory '${this.name}' is busy.`)
     if (fault === 'lost-before') throw this.#unavailableError()
@@ -377,7 +374,7 @@ export class MemoryParticipant implements Participant {
     if (this.#isKilled || this.store.down) throw this.#unavailableError()
   }
 
-  /** Simulates the delivery of a response. The call fails if the client or the server has died in the meantime. */
+  /** The call fails if the client or the server has died in the meantime. */
   async #simulateResponse(call: MemoryCall): Promise<void> {
     await this.#delay(call)
     if (this.#isKilled || this.store.down) throw this.#unavailableError()

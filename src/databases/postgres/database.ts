@@ -13,10 +13,7 @@ import { sessionSettingsSql } from './session-settings.ts'
 import { columnTypes } from './methods/values.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 
-/**
- * The number of extra connections for transaction management calls such as COMMIT PREPARED, in addition to one
- * connection per transaction.
- */
+/** The connections for calls such as COMMIT PREPARED, in addition to one connection per transaction. */
 const auxiliaryMax = 2
 
 /**

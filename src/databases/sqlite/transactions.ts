@@ -50,10 +50,7 @@ export interface SqliteTransactions {
   close(): void
 }
 
-/**
- * The maximum wait for earlier transactions of the same `SqliteTransactions` object. `timeoutMs` does not apply to this
- * wait, because handlers may run for a long time.
- */
+/** `timeoutMs` does not apply to the wait for earlier transactions, because handlers may run for a long time. */
 const queueWaitMsMax = 600_000
 
 /** Opens a SQLite file for running transactions. Throws 'data-unreadable' or 'sql-failed' if the file cannot be opened or set up. */
@@ -70,8 +67,8 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   const methods = new DatabaseMethods(file, writer.database)
   const mutex = new Semaphore(1)
   /**
-   * Detects nested transactions. Inside a transaction, this `AsyncLocalStorage` holds a promise that resolves when that
-   * transaction ends. `AsyncLocalStorage` slows down every promise, so it is disabled between transactions.
+   * Inside a transaction, holds a promise that resolves when that transaction ends. The storage is disabled between
+   * transactions, because it slows down every promise.
    */
   const enclosing = new AsyncLocalStorage<Promise<void>>()
   const wait = { gid: null, waitMs: timeoutMs }
@@ -93,8 +90,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
     const outerEnd = enclosing.getStore()
     const acquired = mutex.acquire()
     try {
-      // A transaction that is started inside another one is not refused immediately, because it can succeed if the outer
-      // transaction ends in time.
+      // A nested transaction is not refused immediately, because it can succeed if the outer transaction ends in time.
       if (outerEnd !== undefined) await withTimeout(lifetime.untilClosed(outerEnd), timeoutMs, refuseNested)
       await withTimeout(lifetime.untilClosed(acquired), queueWaitMsMax, throwQueueTimeout)
     } catch (error) {
@@ -114,8 +110,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
         const handle = writeHandle(async (call) => {
           if (hasEnded) throw new HeadraceError('transaction-closed')
           writer.check()
-          // SQLite rolls back the whole transaction on some errors. A later statement would then run in autocommit mode, and be
-          // committed without the rest of the transaction.
+          // SQLite rolls back the whole transaction on some errors. A later statement would then be committed on its own.
           if (!writer.database.isTransaction) throw failure
           try {
             return methods.run(call)

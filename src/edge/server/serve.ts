@@ -113,7 +113,7 @@ function build(
     return503OnClosing: false,
     forceCloseConnections: 'idle',
     ...(logger === undefined ? { logger: { level: options.logLevel, hooks: escapingLogHooks } } : { loggerInstance: logger }),
-    // All requests share one logger. Creating a child logger per request would cost more than all other work for a small request.
+    // A child logger per request would cost more than all other work for a small request.
     childLoggerFactory: (parent) => parent,
     ...withoutRequestLog(),
     ...(hasSchemas ? {} : withoutSchemas),
@@ -168,7 +168,6 @@ export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Pr
 }
 
 interface InternalOptions {
-  /** See `serveWithFastPath`. */
   readonly hasFastPath: boolean
   /** Serves /admin on the clients' port. */
   readonly admin?: GuardOptions | undefined

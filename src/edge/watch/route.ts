@@ -17,7 +17,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Edge } from '../edge.ts'
 import { endIfRefused } from './event-output.ts'
 
-/** The maximum time that the hooks and `identify` may take for a copy, in milliseconds. */
+/** The maximum time that the hooks and `identify` may take for a copy. */
 const checkMsMax = 30_000
 
 /** If one of these headers is repeated, Node.js keeps the first value. */

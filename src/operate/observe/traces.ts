@@ -35,7 +35,6 @@ import { type DiagnosticEvents, listen } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 
-/** The maximum length of an error message in a span's status, in characters. */
 const messageCharactersMax = 300
 
 /**
@@ -57,7 +56,7 @@ export function traceCommands(): () => void {
 function traceRequest(tracer: Tracer, request: DiagnosticEvents['headrace:request']): void {
   const { message, caller } = request
   const { command, id, traceparent } = message
-  // An active span of the user's own server is a closer parent than the `traceparent` that the client sent, so it takes precedence.
+  // An active span of the user's own server is a closer parent than the `traceparent` that the client sent.
   const active = context.active()
   const parent =
     traceparent === undefined || trace.getSpanContext(active) !== undefined ? active : withParent(parseTraceparent(traceparent))
@@ -150,8 +149,7 @@ function traceBatch(tracer: Tracer, batch: DiagnosticEvents['headrace:batch']): 
     withParent(firstApplySpan.spanContext()),
   )
   const inBatch = withParent(span.spanContext())
-  // If a batch has several kinds of commands, their phases alternate. Only the total time of each phase is known, so the phases
-  // are shown one after the other.
+  // The phases of several kinds of commands alternate. Only their total times are known, so they are shown in sequence.
   let at = begin
   for (const [name, ms] of [
     ['load', batch.loadMs],

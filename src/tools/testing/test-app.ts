@@ -22,7 +22,6 @@ import { TestCancelChecker } from './test-cancel-checker.ts'
 import { TestClock } from './test-clock.ts'
 import { TestDatabases } from './databases/test-databases.ts'
 
-/** An event that a command has emitted. */
 export interface TestEvent {
   readonly topic: string
   readonly key: string
@@ -192,7 +191,7 @@ class RunningTestApp extends HeadraceApp implements TestApp {
   }
 }
 
-/** Returns a copy of the app definition that uses the test's databases, and in which commands do not pass through a queue. */
+/** The copy uses the test's databases, and its commands do not pass through a queue. */
 function testDefinitionOf(
   definition: Definition,
   { handles: databases, folder }: TestDatabases,
@@ -213,10 +212,7 @@ function testDefinitionOf(
   }
 }
 
-/**
- * Wraps the function that opens home, so that `onCommit` receives the record of each batch after the batch has
- * committed. Each batch first waits for the result of `beforeBatch`.
- */
+/** Calls `onCommit` after each batch has committed. Each batch first waits for the result of `beforeBatch`. */
 function withCommitListener(open: OpenHome, onCommit: (record: BatchRecord) => void, beforeBatch: () => Promise<void> | null): OpenHome {
   return async (options) => {
     const home: Home = await open(options)

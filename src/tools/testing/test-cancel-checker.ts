@@ -34,7 +34,6 @@ export class TestCancelChecker implements CancelChecker {
     }
   }
 
-  /** Throws 'cancel-missed' if a cancel has missed since the last call. */
   throwIfMissed(): void {
     const missed = this.findings.pop()
     if (missed !== undefined)

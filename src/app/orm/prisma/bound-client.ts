@@ -14,7 +14,6 @@ const operationName =
 
 const memberOf = (target: unknown, name: string | symbol): unknown => (target as Record<string | symbol, unknown>)[name]
 
-/** Returns a replay that also calls a method on the result of `replay`. */
 const thenCall =
   (replay: Replay, name: string, args: unknown[]): Replay =>
   (transaction) => {

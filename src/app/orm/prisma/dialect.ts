@@ -15,7 +15,7 @@ export interface Dialect {
   describe(error: Error): Failure
 }
 
-/** Prisma's codes for column types. They are repeated here so that the app needs no further package. The compiler checks them. */
+/** Prisma's codes are repeated here, so that the app needs no further package. The compiler checks them. */
 export const columnTypes = {
   Int32: 0,
   Int64: 1,
@@ -66,5 +66,4 @@ export function serverArgument(encoded: unknown, type: ArgType | undefined): unk
   return type?.dbType?.startsWith('TIME') === true && !type.dbType.startsWith('TIMESTAMP') ? time : `${day} ${time}`
 }
 
-/** Returns the first group of `pattern` in an error message, or an empty string. */
 export const nameIn = (message: string, pattern: RegExp): string => pattern.exec(message)?.[1] ?? ''

@@ -65,15 +65,9 @@ export interface LoadResult {
 
 export interface Loader {
   readonly load: Load<unknown>
-  /**
-   * True if the key is loaded together with other keys in one call of the load function. That call counts as one load
-   * toward the limit `loadsMax`, and the individual keys do not count.
-   */
+  /** True if the key shares one call of the load function. Only that call counts toward `loadsMax`. */
   readonly batched?: boolean
-  /**
-   * Called as soon as it is certain that this cache key will not be loaded now, so that the other keys in the same call
-   * of the load function need not wait for it.
-   */
+  /** Called as soon as it is certain that this key will not be loaded now, so that the other keys need not wait for it. */
   readonly onSkip?: () => void
 }
 
@@ -134,7 +128,7 @@ export class BatchLoader {
   async #run(): Promise<void> {
     const requests = this.#requests
     this.#requests = new Map()
-    // Drop the keys whose load was aborted while they waited for the batch. Otherwise their signals would abort the load of the other keys.
+    // Drop the keys that were aborted while they waited. Otherwise their signals would abort the load of the other keys.
     for (const [key, { signal }] of requests) if (signal.aborted) requests.delete(key)
     if (requests.size === 0) return
     const floors = new Map<string, number>()
@@ -148,7 +142,7 @@ export class BatchLoader {
     }
   }
 
-  /** Calls the batch load function. The call counts as one load toward `loadsMax`, until it finishes or is aborted. */
+  /** The call counts as one load toward `loadsMax`, until it finishes or is aborted. */
   async #loadWithinLimit(keys: readonly string[], context: LoadManyContext): Promise<ReadonlyMap<string, unknown>> {
     const refusal = this.#core.admitLoad()
     if (refusal !== null) throw refusal

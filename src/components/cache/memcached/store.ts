@@ -31,11 +31,10 @@ const emptyKeepMs = 60_000
 const tagKeepMs = 7 * 86_400_000
 const claimKeepMs = 30 * 86_400_000
 
-/** The maximum number of compare-and-swap attempts for one operation while other clients write the same key. */
 const attemptsMax = 100
 const retryPauseMsMax = 4
 
-/** A caller that waits for another client to load a cache key polls after 4 ms, and then doubles the interval each time, up to 64 ms. */
+/** The interval doubles with each poll. */
 const pollIntervalMs = 4
 const pollIntervalMsMax = 64
 
@@ -43,7 +42,6 @@ const pollIntervalMsMax = 64
 const itemOverheadBytes = 512
 
 interface RecordUpdate<T> {
-  /** The new cache record to write, or null to leave the stored record unchanged. */
   readonly record: CacheRecord | null
   readonly keepMs: number
   readonly result: T
@@ -53,7 +51,6 @@ interface LeaseStep {
   readonly record: CacheRecord
   readonly state: LeaseAnswer['state']
   readonly leftMs: number
-  /** The token of the client that currently holds the lease to load this key. */
   readonly holder: string
 }
 
@@ -68,12 +65,9 @@ class MemcachedCacheStore implements CacheStore {
   readonly name: string
   readonly bodyBytesMax: number
   readonly #connection: MemcachedConnection
-  /**
-   * The longest retention time for version floors that any cache has requested from this store. It must be remembered,
-   * because every write resets the expiry of its key.
-   */
+  /** The longest retention of floors that any cache has requested. Every write resets its key's expiry, and so needs it. */
   #floorKeepMs = 0
-  /** The longest retention time for expired values that any cache has requested from this store. */
+  /** Likewise for expired values. */
   #staleKeepMs = emptyKeepMs
 
   constructor(options: MemcachedOptions) {
@@ -173,8 +167,8 @@ class MemcachedCacheStore implements CacheStore {
             raise(record, version, now)
             return { record, keepMs: this.#ttlMsOf(record, now), result: undefined }
           }
-          // Write an empty cache record even if the key has no record yet. In that case there is no running load whose lease must
-          // be revoked. But a concurrent `set` may also have found no record, and its compare-and-swap must fail.
+          // Write a record even if the key has none, and so no lease to revoke. A concurrent `set` may also have found
+          // no record, and its compare-and-swap must fail.
           return { record: { ...emptyRecord(), floor: record.floor }, keepMs: found ? this.#floorKeepMs : emptyKeepMs, result: undefined }
         })
       }),
@@ -198,7 +192,7 @@ class MemcachedCacheStore implements CacheStore {
     return this.#connection.close()
   }
 
-  /** Updates a record atomically with compare-and-swap, and retries on a conflict. `step` may modify the record that it receives. */
+  /** `step` may modify the record that it receives. */
   async #update<T>(key: string, step: (record: CacheRecord, found: boolean) => RecordUpdate<T>, tooLarge?: T): Promise<T> {
     const name = `k:${key}`
     for (let attempts = 0; attempts < attemptsMax; attempts++) {
@@ -224,10 +218,7 @@ class MemcachedCacheStore implements CacheStore {
     throw this.#contentionError(key)
   }
 
-  /**
-   * Clears a cache key's value and the lease for loading it after a loaded value turned out to be too large, so that
-   * other callers stop waiting for that value.
-   */
+  /** Clears the value and the lease after a loaded value was too large, so that other callers stop waiting for it. */
   async #resetRecord(key: string): Promise<void> {
     await this.#update(key, ({ floor }) => {
       const record = { ...emptyRecord(), floor }
@@ -235,19 +226,12 @@ class MemcachedCacheStore implements CacheStore {
     })
   }
 
-  /**
-   * Returns the TTL for a record that is rewritten. The TTL must be recomputed, because Memcached does not report an
-   * item's remaining TTL.
-   */
+  /** The TTL of a rewritten record must be recomputed, because Memcached does not report the remaining TTL. */
   #ttlMsOf({ freshUntil, floor }: CacheRecord, now: number): number {
     return Math.max(freshUntil - now + this.#staleKeepMs, emptyKeepMs, floor > 0 ? this.#floorKeepMs : 0)
   }
 
-  /**
-   * Reads or updates the invalidation state of a cache tag (see `TagMark`). The state is stored as the text "stamp
-   * floor changed-at": a token that changes to invalidate the tagged entries, the version floor, and the time of the
-   * last invalidation.
-   */
+  /** Reads or updates a `TagMark`, which is stored as the text "stamp floor changed-at". */
   async #mark(tag: string, proposed: string, to: number | 'read' | 'cut'): Promise<TagMark> {
     const name = `t:${tag}`
     for (let attempts = 0; attempts < attemptsMax; attempts++) {
@@ -268,7 +252,6 @@ class MemcachedCacheStore implements CacheStore {
     throw this.#contentionError(tag)
   }
 
-  /** Polls until `holder` no longer holds the lease, for at most `forMs`. */
   async #pollLease(key: string, holder: string, forMs: number, signal?: AbortSignal): Promise<void> {
     const until = performance.now() + forMs
     for (let pauseMs = pollIntervalMs; ; pauseMs = Math.min(2 * pauseMs, pollIntervalMsMax)) {
@@ -279,8 +262,7 @@ class MemcachedCacheStore implements CacheStore {
         const record = decodeRecord(await this.#connection.get(`k:${key}`))
         if (record === null || record.token !== holder) return
       } catch {
-        // The poll of Memcached has failed, so stop waiting for the other client to load the value. The caller's next request to
-        // Memcached will detect the failure.
+        // Stop waiting. The caller's next request to Memcached will detect the failure.
         return
       }
     }

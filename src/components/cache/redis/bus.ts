@@ -1,7 +1,7 @@
 /**
- * The cache's invalidation bus on Redis pub/sub. Messages are numbered, so that a node can detect a gap. Each node
- * holds a *trust lease*, during which it may rely on its L1. The leases let a publisher know when no node serves the
- * old value any more.
+ * The cache's invalidation bus on Redis pub/sub. Messages are numbered, so that a node can detect a gap. An *epoch* is
+ * a random name for one sequence of numbers. Each node holds a *trust lease*, during which it may rely on its L1. The
+ * leases let a publisher know when no node serves the old value any more.
  *
  *     disconnected ── subscribe, then renew ──> connected ── every trustMs / 3 ──> renew
  *        ^                                          │
@@ -51,16 +51,12 @@ export interface RedisCacheBusOptions extends RedisConnectionOptions {
   readonly trustMs?: number | undefined
 }
 
-/**
- * The time at which a node's trust lease (its permission to rely on its in-process cache) expires, on both clocks:
- * `performance.now()` and `Date.now()`.
- */
+/** When a trust lease expires, on both clocks: `performance.now()` and `Date.now()`. */
 interface Trust {
   readonly until: number
   readonly untilDate: number
 }
 
-/** The maximum number of invalidations in one bus message. */
 const changesPerMessageMax = 1_000
 
 /** Creates the cache's invalidation bus on Redis: `createCache({ bus: redisCacheBus({ url }) })`. */
@@ -82,40 +78,21 @@ class RedisCacheBus implements CacheBus {
   readonly #acknowledgements = new BusAcknowledgements(this.#lifetime)
   #listener: BusListener | null = null
   #subscription: RedisSubscription | null = null
-  /**
-   * The current session, which is one uninterrupted period of being subscribed to the invalidation bus. Null while this
-   * node is not subscribed.
-   */
+  /** One uninterrupted period of being subscribed. Null while this node is not subscribed. */
   #session: { renewal: Promise<void> | null } | null = null
-  /**
-   * The current epoch of the invalidation bus: a random name for one sequence of message numbers. Null from the time
-   * this node subscribes until the server has reported the epoch.
-   */
+  /** Null from the time this node subscribes until the server has reported the epoch. */
   #epoch: string | null = null
-  /**
-   * The invalidation bus numbers its messages, and gives each sequence of numbers a name, called its epoch. This is the
-   * epoch of the last message number that this node saw (`#lastSeenNumber`).
-   */
+  /** The epoch of `#lastSeenNumber`. */
   #lastEpoch = ''
-  /**
-   * The first epoch that this node saw on the cache's invalidation bus. An epoch of the bus names one sequence of
-   * message numbers. If the current epoch differs, other nodes may still hold leases from an earlier epoch, which let
-   * them rely on their in-process caches.
-   */
+  /** If the current epoch differs, other nodes may still hold leases from an earlier epoch. */
   #firstEpoch: string | null = null
   #lastSeenNumber = 0
   #trust: Trust | null = null
   #isConnected = false
   #hasMissedMessages = true
-  /**
-   * A pending renewal of the lease during which this node may trust its in-process cache. It takes effect when all
-   * messages of the invalidation bus up to sequence number `number` have arrived.
-   */
+  /** A renewal that takes effect when all messages up to `number` have arrived. */
   #pendingTrust: { readonly number: number; readonly trust: Trust; readonly requestedAt: number } | null = null
-  /**
-   * The acknowledgements of cache invalidations to send, collected during one turn of the event loop. Maps each
-   * publisher to the bus epoch and the sequence number of its last message that this node has applied.
-   */
+  /** Maps each publisher to the epoch and the number of its last message that this node has applied in this turn. */
   readonly #pendingAcks = new Map<string, string>()
 
   constructor(options: RedisCacheBusOptions) {
@@ -184,8 +161,8 @@ class RedisCacheBus implements CacheBus {
     const now = performance.now()
     const nodes = new Map<string, number>()
     for (let index = 0; index + 1 < trusted.length; index += 2) nodes.set(String(trusted[index]), now + Number(trusted[index + 1]))
-    // The number of receivers that Redis reports for a published message omits subscribers on other servers of a Redis cluster.
-    // It also omits nodes that still rely on their in-process cache under a lease from the previous Redis server.
+    // The number of receivers that Redis reports omits subscribers on other servers of a cluster, and nodes that still
+    // hold a lease from the previous Redis server.
     const uncounted = this.#connection.cluster || (this.#listener?.strict === true && epoch !== (this.#firstEpoch ?? epoch))
     const needed = uncounted ? Number.POSITIVE_INFINITY : Number(receiverCount) - (this.#session === null ? 0 : 1)
     await this.#acknowledgements.until(epoch, Number(number), nodes, { needed, until: now + Number(previousEpochTrustMs) })
@@ -219,10 +196,7 @@ class RedisCacheBus implements CacheBus {
     this.#lastSeenNumber = number
   }
 
-  /**
-   * Applies the invalidations in a message. Returns false if the message cannot be parsed or applied, so that it is
-   * unknown which keys it invalidates.
-   */
+  /** Returns false if the message cannot be parsed or applied, so that it is unknown which keys it invalidates. */
   #apply(text: string): boolean {
     try {
       for (const message of JSON.parse(text) as BusMessage[]) this.#listener?.apply(message)
@@ -232,10 +206,7 @@ class RedisCacheBus implements CacheBus {
     }
   }
 
-  /**
-   * Queues one acknowledgement per publisher for all messages in this turn of the event loop. Acknowledging the last
-   * message also acknowledges all earlier messages.
-   */
+  /** Each publisher gets one acknowledgement per turn of the event loop, which also covers all earlier messages. */
   #queueAck(publisher: string): void {
     if (this.#pendingAcks.size === 0) setImmediate(() => this.#sendAcks())
     this.#pendingAcks.set(publisher, `${this.#epoch} ${this.#lastSeenNumber}`)
@@ -243,8 +214,7 @@ class RedisCacheBus implements CacheBus {
 
   #sendAcks(): void {
     for (const [publisher, applied] of this.#pendingAcks) {
-      // Errors can be ignored. If an acknowledgement is lost, the publisher of the invalidation only waits until this node's
-      // trust lease (the time for which it may rely on its in-process cache) expires.
+      // If an acknowledgement is lost, the publisher only waits until this node's lease expires.
       this.#connection
         .call('acknowledging an invalidation', (client) => client.publish(this.#ackChannelPrefix + publisher, `${applied} ${this.#client}`))
         .catch(() => {})
@@ -258,9 +228,8 @@ class RedisCacheBus implements CacheBus {
   }
 
   /**
-   * Renews the trust lease, during which this node may rely on its in-process cache. At most one renewal is in flight.
-   * A response counts only in the Redis session that sent the request, because this node removes itself from the list
-   * of lease holders in Redis when a session ends.
+   * At most one renewal is in flight. A response counts only in the session that sent the request, because this node
+   * deregisters when a session ends.
    */
   #renew(): Promise<void> | undefined {
     const session = this.#session
@@ -308,19 +277,13 @@ class RedisCacheBus implements CacheBus {
     this.#listener?.regained(missed)
   }
 
-  /**
-   * Reconnects when invalidation messages that Redis has already given sequence numbers do not arrive. The subscription
-   * is then broken, although no error was reported.
-   */
+  /** If numbered messages do not arrive, the subscription is broken, although no error was reported. */
   #resubscribe(): void {
     this.#endSession('messages do not arrive')
     this.#subscription?.reconnect()
   }
 
-  /**
-   * Reports that cache invalidations were missed while the invalidation bus was connected. The listener then empties
-   * the in-process cache (L1), which makes up for all of them.
-   */
+  /** The listener empties L1, which makes up for all missed messages. */
   #reportMissedMessages(): void {
     this.#hasMissedMessages = false
     this.#listener?.regained(true)
@@ -336,13 +299,9 @@ class RedisCacheBus implements CacheBus {
     detach(this.#deregister())
   }
 
-  /**
-   * Removes this node from the node list in Redis, so that publishers of invalidations do not wait for it. If this
-   * fails, publishers wait until the lease that lets this node trust its in-process cache expires.
-   */
+  /** Lets publishers stop waiting for this node. If this fails, they wait until its lease expires. */
   async #deregister(): Promise<void> {
-    // Use a plain Redis command instead of a script. A script that the server has not cached is resent, and could then remove
-    // this node from the node list after the node has renewed its entry.
+    // This is no script, because an uncached script is resent, and could then remove this node after a later renewal.
     await this.#connection
       .call('leaving the cache bus', (client) => unpipelined(client, 'hdel').text(this.#key, `n${this.#client}`))
       .catch(() => {})
@@ -366,7 +325,6 @@ class RedisCacheBus implements CacheBus {
   }
 }
 
-/** Splits and regroups the messages for the invalidation bus, so that each group has at most `changesPerMessageMax` cache invalidations. */
 function* splitMessages(messages: readonly BusMessage[]): Generator<BusMessage[]> {
   let batch: BusMessage[] = []
   let count = 0

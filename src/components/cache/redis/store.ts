@@ -36,21 +36,18 @@ export interface RedisCacheOptions extends RedisConnectionOptions {
   readonly prefix?: string | undefined
 }
 
-/** How long Redis retains the state of a cache key that has no value, unless the key's version floor must be retained longer. */
+/** How long Redis retains a key without a value, unless its floor must be retained longer. */
 const emptyKeepMs = 60_000
 const tagKeepMs = 7 * 86_400_000
 const claimKeepMs = 30 * 86_400_000
 const bodyBytesMax = 64 * 1024 ** 2
 
-/**
- * Reads a key through a script, which runs on the primary. With `scaleReads`, a plain GET goes to a replica, which may
- * still have an invalidated value.
- */
+/** A script runs on the primary. With `scaleReads`, a plain GET goes to a replica, which may have an invalidated value. */
 const getFromMaster = script("return redis.call('GET', KEYS[1])")
 
 const fillResults: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded']
 
-/** Converts the first `count` elements of a reply to numbers. A client with the `stringNumbers` option returns them as strings. */
+/** A client with the `stringNumbers` option returns numbers as strings. */
 const numbersOf = (reply: unknown, count: number): number[] => (reply as unknown[]).slice(0, count).map(Number)
 
 /** Creates the shared cache tier on Redis: `createCache({ store: redisCache({ url }) })`. */
@@ -179,8 +176,7 @@ class RedisCacheStore implements CacheStore {
   }
 
   async change(changes: readonly Change[], floorKeepMs: number): Promise<void> {
-    // Send one script per invalidation, concurrently on one connection. This takes one round trip, and each key can be in a
-    // different cluster slot.
+    // Concurrent scripts on one connection take one round trip, and each key can be in a different cluster slot.
     await Promise.all(
       changes.map(({ kind, name, version }) =>
         kind === 'key'
@@ -209,9 +205,8 @@ class RedisCacheStore implements CacheStore {
   }
 
   /**
-   * Converts a deadline from the local clock to the Redis server's clock, and errs on the early side. If a cache write
-   * is refused too early, the value only has to be loaded again. But a write that is applied too late stores an
-   * outdated value.
+   * Errs on the early side. A write that is refused too early only costs a load, but a write that is applied too late
+   * stores an outdated value.
    */
   async #serverTimeAt(at: number): Promise<number> {
     if (this.#clock.now() === null) await this.#fetchServerTime()
@@ -229,9 +224,8 @@ class RedisCacheStore implements CacheStore {
   }
 
   /**
-   * The braces make the cache key a Redis hash tag, so all Redis keys for one cache key are in the same cluster slot.
-   * This also holds if the cache key contains braces, because only the first closing brace counts, and it is the same
-   * in all these Redis keys.
+   * The braces make a hash tag, so all Redis keys of one cache key are in the same cluster slot. This also holds if the
+   * key contains braces, because only the first closing brace counts.
    */
   #key(key: string): string {
     return `${this.#prefix}{${key}}`
@@ -247,10 +241,7 @@ class RedisCacheStore implements CacheStore {
 }
 
 const sampleTtlMs = 60_000
-/**
- * The tolerance for the drift between the local clock and Redis's clock while one time sample is in use
- * (`sampleTtlMs`), and for the rounding of the server's time to whole milliseconds.
- */
+/** Covers the drift between the clocks during `sampleTtlMs`, and the rounding of the server's time to milliseconds. */
 const driftMs = 10
 
 /**
@@ -277,10 +268,7 @@ class ServerClock {
     this.#sampledAt = receivedAt
   }
 
-  /**
-   * Returns the earliest time that the server's clock can show when `performance.now()` equals `at`. Returns null if
-   * there is no recent sample.
-   */
+  /** Returns the earliest server time at which `performance.now()` can equal `at`, or null without a recent sample. */
   earliestAt(at: number): number | null {
     return this.now() === null ? null : at + (this.#offset ?? 0) - this.#roundTripMs / 2
   }

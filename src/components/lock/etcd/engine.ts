@@ -109,8 +109,7 @@ class EtcdLockEngine implements LockEngine {
   }
 
   async break(key: string, id?: string): Promise<number> {
-    // Refresh the cached state of the lock first. With a stale state, an earlier forced release (break) of the lock could be
-    // mistaken for the one that this call performs.
+    // With a stale cached state, an earlier break could be mistaken for the one that this call performs.
     await this.status(key)
     let lastAttempt = { holders: [] as readonly string[], breaks: 0 }
     let unconfirmed: typeof lastAttempt | null = null
@@ -118,7 +117,7 @@ class EtcdLockEngine implements LockEngine {
     await this.#runBatched('breaking a lock', key, (change, mayBeDone) => {
       const { holders, breaks } = change.state
       if (mayBeDone && lastAttempt.holders.length > 0) unconfirmed = lastAttempt
-      // An earlier attempt may have broken (revoked) the lock although its response was lost. Waiters may have acquired the lock
+      // An earlier attempt may have broken the lock although its response was lost. Waiters may have acquired the lock
       // as a result, and the retry must not revoke it from them.
       if (unconfirmed !== null && breaks !== unconfirmed.breaks) broken ??= unconfirmed.holders
       lastAttempt = { holders: broken ?? [...holders.keys()].filter((holder) => id === undefined || holder === id), breaks }
@@ -149,9 +148,8 @@ class EtcdLockEngine implements LockEngine {
 }
 
 /**
- * Drops `tokenBefore` (the lock's last fencing token before the call) from the result if the call wrote nothing to
- * etcd. The value is then unreliable, because another client may have computed a grant of the lock before this call,
- * and may still commit that grant afterwards.
+ * `tokenBefore` is unreliable if the call wrote nothing, because another client may have computed a grant before this
+ * call, and may still commit that grant afterwards.
  */
 const withReliableToken = (result: LockEnd, { mustWrite }: StateChange): LockEnd =>
   mustWrite ? result : { held: result.held, tokenBefore: null }

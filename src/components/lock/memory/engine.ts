@@ -1,13 +1,10 @@
-/**
- * A lock engine in the memory of one process, for tests and single-process programs. Engines that use the same store
- * share the same locks.
- */
+/** A lock engine in the memory of one process, for tests and single-process programs. */
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
 import { clientName } from '../../../std/os/client-name.ts'
 
 export interface MemoryLocksOptions {
-  /** The store that contains the locks. Engines with the same store share their locks. Default: a new store. */
+  /** Engines with the same store share their locks. Default: a new store. */
   readonly store?: MemoryLockStore | undefined
   /** The maximum number of waiters for one key. Default: 10000. */
   readonly waitersMax?: number | undefined
@@ -43,10 +40,7 @@ interface State {
   readonly queue: Map<string, Waiter>
 }
 
-/**
- * When the store has this many lock keys, idle keys are evicted, oldest first. The fencing tokens of an evicted key
- * still increase, because they are derived from the clock.
- */
+/** At this many keys, idle keys are evicted, oldest first. Their tokens still increase, because they come from the clock. */
 const idleKeysMax = 100_000
 
 /** Stores the state of all in-memory locks, and the clients that listen for notifications. */
@@ -180,7 +174,7 @@ export class MemoryLockStore {
     return true
   }
 
-  /** Removes expired leases. Then grants the lock to the waiters in order, as long as enough permits are free for the first waiter. */
+  /** Removes expired leases, and then serves the waiters in order, as long as the first waiter's permits are free. */
   #serveWaiters(state: State): void {
     const now = this.#now()
     if (state.usedPermits > 0 && state.earliestEndAt <= now) {
@@ -233,10 +227,7 @@ export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
   }
 }
 
-/**
- * Returns a wall clock in microseconds whose readings strictly increase. Fencing tokens are derived from this clock.
- * Equal readings could repeat a token, because the lock store deletes the last token of an idle key.
- */
+/** The microseconds strictly increase. Equal readings could repeat a token, because the store evicts idle keys. */
 function strictWallClock(): () => number {
   let lastUs = 0
   return () => {

@@ -51,8 +51,7 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
           'The fence must run inside a transaction: send BEGIN first, and pass that connection, not the pool.',
         )
       const highest = Number((result as { insertId: number | string }).insertId)
-      // The statement returns the lock key's highest fencing token in MySQL's `insertId` field. It is 0 on the first write for a
-      // key, because no row with a token existed yet.
+      // `insertId` is 0 on the first write for a key, because no row with a token existed yet.
       if (highest !== token && highest !== 0) throw new FencedError(key, token, highest)
     }
   } catch (error) {
@@ -75,7 +74,6 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
 ): Promise<T> {
   const connection = await pool.getConnection()
   let broken = false
-  /** True if autocommit must be switched back on for the session. */
   let mustRestoreAutocommit = false
   let committing = false
   const control = async (text: string): Promise<unknown> => {
@@ -100,7 +98,7 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
   } catch (error) {
     await control('ROLLBACK').catch(noop)
     const isUnknown = committing && (broken || mayHaveCommitted(error))
-    // Discard a read-only connection. After a failover, the address may point to another server, which only a new connection reaches.
+    // Discard a read-only connection. After a failover, only a new connection reaches the address's new server.
     broken ||= isReadOnly(error)
     throw isUnknown ? commitUnknownError('MySQL', error) : error
   } finally {
@@ -112,17 +110,14 @@ export async function mysqlFenced<T, Connection extends MysqlFenceConnection>(
 
 const noop = (): void => {}
 
-/** The sessions that had autocommit on, as reported by the server when this module first used them. */
+/** The sessions that had autocommit onwhen this module first used them. */
 const autocommitSessions = new WeakSet<object>()
 
 /** The session status flags that the server sends with each response. */
 const inTransactionFlag = 1
 const autocommitFlag = 2
 const statusOf = (result: unknown): number => (result as { serverStatus?: number } | undefined)?.serverStatus ?? autocommitFlag
-/**
- * Returns true if the response shows that the statement ran outside a transaction. A response without status flags
- * proves nothing, so it returns false.
- */
+/** A response without status flags proves nothing, so the result is then false. */
 const isOutsideTransaction = (result: unknown): boolean =>
   'serverStatus' in Object(result) && (statusOf(result) & (inTransactionFlag | autocommitFlag)) === autocommitFlag
 

@@ -95,24 +95,15 @@ const optionNames = [
   'durable',
   'tokenMemoryMs',
 ]
-/** Without a listening session, a waiter is told that the lock may be free after this many milliseconds. It then asks again. */
+/** Without a listening session, a waiter is told after this time that the lock may be free, and asks again. */
 const pollMs = 10
 const pruneEveryMs = 600_000
 const pruneRowsMax = 10_000
-/**
- * When a call finds no rows, the engine checks whether row-level security hides them. A successful check stays valid
- * for this many milliseconds.
- */
+/** When a call finds no rows, the engine checks whether row-level security hides them, at most this often. */
 const rowSecurityCheckTtlMs = 1_000
-/**
- * How long the replacement of outdated SQL functions waits for a database lock, in milliseconds. The wait is short,
- * because the holder of that lock is already replacing the functions.
- */
+/** The wait is short, because the holder of the database lock is already replacing the outdated functions. */
 const renewalWaitMs = 100
-/**
- * The timeout for listing the characters that the server's encoding supports, which happens once per process. For a
- * multibyte encoding, this may take longer than `timeoutMs`.
- */
+/** Listing the characters of a multibyte encoding, which happens once per process, may take longer than `timeoutMs`. */
 const encodingTimeoutMs = 10_000
 
 /** Creates a lock engine for PostgreSQL: `createLocks(postgresLocks({ url }))`. */
@@ -120,7 +111,7 @@ export function postgresLocks(options: PostgresLocksOptions): LockEngine {
   return new PostgresLockEngine(options)
 }
 
-/** A request to acquire a lock. `session` identifies the session that listens for the grant, and is '0' if there is none. */
+/** `session` identifies the session that listens for the grant, and is '0' if there is none. */
 type AcquireCall = LockRequest & { readonly session: string }
 type ExtendCall = { readonly key: string; readonly id: string; readonly token: number; readonly ttlMs: number }
 type ReleaseCall = { readonly key: string; readonly id: string }
@@ -132,7 +123,7 @@ class PostgresLockEngine implements LockEngine {
   readonly #lifetime = new Lifetime(() => new HeadraceError('engine-unavailable', 'The connection to PostgreSQL is closed.'))
   readonly #callPool: ConnectionPool
   readonly #listenPool: ConnectionPool
-  /** Listens for notifications. Its `ready()` resolves to the number that identifies the listening session. */
+  /** Its `ready()` resolves to the number that identifies the listening session. */
   readonly #listener: PostgresListener<string>
   readonly #acquisitions = new CallBatcher<AcquireCall, LockAnswer>(byKey, (calls) => this.#acquire(calls))
   readonly #extensions = new CallBatcher<ExtendCall, LockEnd>(byHolder, (calls) => this.#extend(calls))
@@ -143,10 +134,7 @@ class PostgresLockEngine implements LockEngine {
   readonly #durable: boolean
   readonly #tokenMemoryMs: number
   readonly #setsUp: boolean
-  /**
-   * The SQL statements of the lock calls. They contain the schema of the lock tables, so they are rebuilt when the
-   * setup has found that schema.
-   */
+  /** The statements contain the schema of the tables, so they are rebuilt when the setup has found that schema. */
   #statements = lockStatements('public')
   #rowSecuritySql = ''
   #encoding = completeEncoding
@@ -234,10 +222,7 @@ class PostgresLockEngine implements LockEngine {
     return this.#releases.add({ key, id })
   }
 
-  /**
-   * Rejects a key that the database encoding cannot represent. Otherwise the server would refuse the whole statement,
-   * which also contains calls for other keys.
-   */
+  /** If the database encoding cannot represent a key, the server refuses the whole statement, with the calls for other keys. */
   #checkKey(key: string): void {
     if (this.#encoding.encodeJson(key) === key) return
     throw new HeadraceError(
@@ -267,10 +252,7 @@ class PostgresLockEngine implements LockEngine {
     return results
   }
 
-  /**
-   * Throws 'engine-refused' if row-level security may be the reason why a call found no rows. If this check itself
-   * fails, the call's result is accepted.
-   */
+  /** Throws 'engine-refused' if row-level security may have hidden a call's rows. If the check itself fails, it passes. */
   async #checkRowSecurity(): Promise<void> {
     if (performance.now() < this.#rowSecurityCheckedUntil) return
     const [privileges] = await this.#query('checking its tables', this.#rowSecuritySql, []).catch(() => [])
@@ -362,7 +344,7 @@ class PostgresLockEngine implements LockEngine {
     this.#lifetime.every(pruneEveryMs, 'idle', () => prune().catch(() => {}))
   }
 
-  /** Runs SQL and returns the rows. If `values` is omitted, `text` may contain several statements. */
+  /** If `values` is omitted, `text` may contain several statements. */
   #query(operation: string, text: string, values?: readonly unknown[]): Promise<Record<string, unknown>[]> {
     return this.#send(operation, async (connection) =>
       values === undefined
@@ -371,10 +353,7 @@ class PostgresLockEngine implements LockEngine {
     )
   }
 
-  /**
-   * Runs a lock call as a prepared statement. The statement is planned once per connection, because planning takes a
-   * fifth of the time of a call.
-   */
+  /** The statement is planned once per connection, because planning takes a fifth of the time of a call. */
   #prepared(operation: string, call: 'acquire' | 'extend' | 'release', values: readonly unknown[]): Promise<Record<string, unknown>[]> {
     const part: PipelineStatement = {
       text: this.#statements[call],
@@ -386,9 +365,8 @@ class PostgresLockEngine implements LockEngine {
   }
 
   /**
-   * Calls `send` with a pooled connection. The timeout includes the wait for the connection, and a call that has timed
-   * out is not sent when a connection becomes free later. If `send` returns null, it is called again with another
-   * connection.
+   * The timeout includes the wait for a connection, and a call that has timed out is not sent when a connection becomes
+   * free later. If `send` returns null, it is called again with another connection.
    */
   #send(
     operation: string,
@@ -438,7 +416,7 @@ async function listenAsWaiter(send: (text: string) => Promise<unknown>): Promise
   return number
 }
 
-/** Returns one PostgreSQL array literal per property name, with the value of that property in each call. */
+/** Returns one array literal per name, with the value of that property in each call. */
 function toArrayLiterals<Call>(calls: readonly Call[], names: readonly (keyof Call)[]): unknown[] {
   return names.map((name) => toTextValue(calls.map((call) => call[name])))
 }

@@ -36,15 +36,14 @@ passed as (
 select resource, token from asked where resource not in (select resource from passed)`
 
 /**
- * Reads the highest stored fencing token. This is a separate statement, because the statement that raises the token
- * (`raiseTokensSql`) may have waited for another transaction, whose commit is then missing from its snapshot.
+ * This is a separate statement, because `raiseTokensSql` may have waited for another transaction, whose commit is then
+ * missing from its snapshot.
  */
 const readTokenSql = 'select token from headrace_fence where resource = $1'
 
 /**
- * A statement that checks that a transaction is open, because the server refuses it outside a transaction. It is used
- * when the client, such as a pool, does not report its transaction status. The table lock that it takes is harmless,
- * because the statement that stores the fencing tokens (`raiseTokensSql`) takes the same lock anyway.
+ * The server refuses this statement outside a transaction, which helps if the client, such as a pool, reports no
+ * transaction status. The table lock is harmless, because `raiseTokensSql` takes the same lock.
  */
 const requireTransactionSql = 'lock table headrace_fence in row exclusive mode'
 
@@ -86,7 +85,6 @@ export async function postgresFence(client: PostgresFenceClient, lease: Fenceabl
 const query = (client: PostgresFenceClient, text: string, values: unknown[]): ReturnType<PostgresFenceClient['query']> =>
   isPgClient(client) ? queryAsText(client, { text, values, types: builtInTypes }) : client.query(text, values)
 
-/** Returns true if the server's last response reported that no transaction is open. */
 const isOutsideTransaction = (client: object): boolean =>
   (client as { getTransactionStatus?: () => string }).getTransactionStatus?.() === 'I'
 

@@ -18,10 +18,7 @@ import { guardedScript, type SharedTables } from '../../../connections/postgres/
 import type { Tables, VersionRecord } from '../../../connections/migration-steps.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
-/**
- * Returns the lock tables as migration steps (see `connections/migration-steps.ts`). The schema name may contain only
- * letters, digits, underscores, hyphens and spaces.
- */
+/** Returns the lock tables as migration steps (see `connections/migration-steps.ts`). */
 export function lockTables(schema: string): Tables {
   const s = quoteIdentifier(schema)
   return {
@@ -230,21 +227,18 @@ end $$;
 `
 
 /**
- * Returns a clause that sets `lock_timeout` once, before the statement calls any lock function. Without the timeout, a
- * statement that waits for a row would continue after its client has given up. It would occupy its session and acquire
- * orphaned locks.
+ * Sets `lock_timeout` once, before any lock function is called. Otherwise a statement that waits for a row would
+ * continue after its client has given up, occupy its session and acquire orphaned locks.
  */
 const lockTimeoutClause = (ms: string): string => `where (select set_config('lock_timeout', ${ms}, true)) is not null`
 
-/** Returns the SQL statement for each lock operation. The parameters are positional. */
 export function lockStatements(schema: string) {
   const s = quoteIdentifier(schema)
   return {
     installed: `select to_regprocedure('${s}.headrace_lock1_break(text,text)') is not null as installed,
       ${postgresRecord(lockTables(schema)).read} as version,
       (select strpos(prosrc, 'w.client = 0') = 0 from pg_proc where oid = to_regprocedure('${s}.headrace_lock1_serve(text,boolean)')) as outdated`,
-    // Runs several acquire calls in one statement. The first parameters are arrays with one element per call. The remaining
-    // parameters apply to all calls.
+    // The first parameters are arrays with one element per call. The remaining parameters apply to all calls.
     acquire: `
       select state, value, ms, token_before
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[], $5::integer[], $6::integer[], $7::integer[], $8::bigint[])
@@ -252,8 +246,7 @@ export function lockStatements(schema: string) {
         lateral ${s}.headrace_lock1_acquire(key, id, client, permits, capacity, ttl_ms, wait_ms, floor, $9, $10)
       ${lockTimeoutClause('$11')}
       order by place`,
-    // Return null as `token_before`, the last fencing token before this call. A lease extension does not lock the row of its key,
-    // so the token that it reads may miss a grant that has not committed yet.
+    // An extension does not lock the row of its key, so a `token_before` could miss a grant that has not committed yet.
     extend: `
       select held, null as token_before
       from unnest($1::text[], $2::text[], $3::bigint[], $4::integer[]) with ordinality as call (key, id, token, ttl_ms, place),
@@ -276,8 +269,7 @@ export function lockStatements(schema: string) {
       ) h on h.key = l.key
       where w.key is not null or h.key is not null
       order by l.key limit $1`,
-    // Deletes the lock holders and waiters that dead clients have left on unused keys. The rows of those keys are deleted the
-    // next time this statement runs.
+    // Deletes the holders and waiters that dead clients have left on unused keys. The next run deletes the keys' rows.
     prune: `
       with holders as (
         delete from ${s}.headrace_lock_holder where (key, id) in (

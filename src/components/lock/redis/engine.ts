@@ -43,7 +43,7 @@ export interface RedisLocksOptions extends RedisConnectionOptions {
   readonly tokenMemoryMs?: number | undefined
 }
 
-/** The number of Redis keys that one SCAN call examines, and the maximum number of locks that a listing reads concurrently. */
+/** The number of keys that one SCAN call examines, and of locks that a listing reads concurrently. */
 const scanKeys = 1_000
 const concurrentReadsMax = 200
 
@@ -97,8 +97,7 @@ class RedisLockEngine implements LockEngine {
     const redisKey = this.#redisKey(key)
     if (waitMs > 0) {
       if (this.#connection.cluster) {
-        // In a Redis cluster, each lock needs its own notification channel. First try to acquire the lock without waiting, and
-        // subscribe only if the lock is not free.
+        // In a cluster, each lock needs its own notification channel, so subscribe only if the lock is not free.
         const first = await this.acquire({ ...request, waitMs: 0 })
         if (first.state !== 'refused') return first
       }
@@ -146,9 +145,8 @@ class RedisLockEngine implements LockEngine {
   }
 
   /**
-   * Yields the lock keys that may be in use. They come from a Redis scan if `scan` is true, or if the scan finishes in
-   * a single SCAN call. Otherwise they come from the index of locks that clients write in the background. The scan is
-   * preferred because the index can miss a key.
+   * Yields the keys that may be in use. They come from a scan if `scan` is true or a single SCAN call suffices, and
+   * otherwise from the index, which can miss a key.
    */
   async *#keys(scan: boolean): AsyncGenerator<string[]> {
     const { cluster, keyPrefix } = this.#connection
@@ -195,7 +193,7 @@ class RedisLockEngine implements LockEngine {
     }
   }
 
-  /** Returns the Redis key of a lock. The part in braces is the hash tag, so all data of one lock is in the same cluster slot. */
+  /** The part in braces is the hash tag, so all data of one lock is in the same cluster slot. */
   #redisKey(key: string): string {
     return `${this.#prefix}{${encodeKey(key)}}`
   }

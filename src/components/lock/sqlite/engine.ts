@@ -37,14 +37,9 @@ export interface SqliteLocksOptions {
 }
 
 const pruneEveryMs = 600_000
-/** The longest time that `close()` waits for notifications in flight, in milliseconds. */
 const pushDrainMsMax = 1_000
 const pruneRowsMax = 10_000
 
-/**
- * A lease is live if it has not expired and its start is not in the future. A start in the future means that the lease
- * predates a reboot.
- */
 const isLiveSql = 'from_us <= ?2 and from_us + ttl_us > ?2'
 
 const statements = {
@@ -81,9 +76,8 @@ interface Push {
   readonly id: string
   readonly line: string
   /**
-   * If true, and the client is not listening for this notification, the client loses the lock or its place in the
-   * lock's queue. Set for notifications that grant the lock, and for those that check whether a waiter is still alive
-   * while it blocks other waiters.
+   * If true, a client that is not listening loses the lock or its place in the queue. Set for grants, and for the
+   * checks of a waiter that blocks other waiters.
    */
   readonly releaseIfUndelivered: boolean
 }
@@ -103,12 +97,8 @@ class SqliteLockEngine implements LockEngine {
   readonly #tokenMemoryMs: number
   readonly #notifications: SqliteLockNotifications
   readonly #sql: Statements
-  /** Tracks the notifications to lock waiters that are in flight. */
   readonly #lifetime = new Lifetime()
-  /**
-   * The lifetime of the SQLite file and the notification sockets. It ends last, because the notifications in flight to
-   * lock waiters still need these resources.
-   */
+  /** The file and the sockets are closed last, because the notifications in flight still need them. */
   readonly #resourceLifetime: Lifetime = new Lifetime(
     () => new HeadraceError('engine-unavailable', `The locks in ${this.#file.name} are closed.`),
   )
@@ -190,10 +180,7 @@ class SqliteLockEngine implements LockEngine {
     })
   }
 
-  /**
-   * Delivers the pending notifications, then closes the engine. Otherwise a client that was granted a lock, or lost
-   * one, would find out only a lease period later.
-   */
+  /** Delivers the pending notifications first. Otherwise a client would learn of a grant or a loss a lease period later. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       await withTimeout(this.#lifetime.settled(), pushDrainMsMax)
@@ -229,7 +216,7 @@ class SqliteLockEngine implements LockEngine {
     return { state: 'queued', endsInMs, tokenBefore }
   }
 
-  /** Removes expired leases. Then grants the lock to the waiters in order, as long as enough permits are free for the first waiter. */
+  /** Removes expired leases, and then serves the waiters in order, as long as the first waiter's permits are free. */
   #serveWaiters(
     key: string,
     pushes: Push[],
@@ -244,8 +231,7 @@ class SqliteLockEngine implements LockEngine {
     for (let head = this.#firstWaiter(key); head !== undefined; head = this.#firstWaiter(key)) {
       const late = head.from_us > now || head.from_us + head.wait_us <= now
       if (!late && taken + head.permits > lock.capacity) {
-        // If some of the lock's permits are free, check that the first waiter's client is alive. A dead waiter would block later
-        // waiters that need fewer permits.
+        // Some permits are free, so check that the first waiter is alive. A dead waiter would block waiters that need fewer.
         if (taken < lock.capacity) pushes.push({ key, id: head.id, line: 'p', releaseIfUndelivered: true })
         break
       }
@@ -280,7 +266,7 @@ class SqliteLockEngine implements LockEngine {
     return Number(this.#sql.release.run(key, id).changes) + Number(this.#sql.leave.run(key, id).changes) > 0
   }
 
-  /** Runs one transaction, and retries while another process is writing. Sends the transaction's notifications after the commit. */
+  /** Retries while another process is writing, and sends the notifications after the commit. */
   #transaction<T>(run: (pushes: Push[]) => T): Promise<T> {
     return this.#file.whenFree(performance.now() + this.#timeoutMs, () => {
       const pushes: Push[] = []
@@ -294,8 +280,7 @@ class SqliteLockEngine implements LockEngine {
     const client = id.slice(0, id.lastIndexOf('/'))
     const isDelivered = client === this.client ? this.#deliverLocally(line) : await this.#notifications.send(client, line)
     if (isDelivered || !releaseIfUndelivered) return
-    // The lock's client is not listening for notifications, so release its lease or its place in the lock's queue, to let the
-    // next waiter proceed. If the release fails, the lease or place is left to expire.
+    // The client is not listening, so let the next waiter proceed. If the release fails, the lease or place expires.
     await this.release(key, id).catch(() => {})
   }
 

@@ -18,9 +18,8 @@
  * The handler's changes commit together with the row that records the message as handled. It is therefore harmless if
  * the acknowledgement is lost afterwards.
  *
- * A new consumer first raises the epoch in a separate transaction (the inbox's `fresh` method uses the caller's
- * transaction instead). From then on, all commits of older consumers are visible, and older consumers cannot commit any
- * more.
+ * A new consumer first raises the epoch in a separate transaction (`fresh` uses the caller's transaction instead). From
+ * then on, all commits of older consumers are visible, and older consumers cannot commit any more.
  *
  * Because the inbox writes first, it detects an unavailable or read-only database before the handler could have caused
  * the problem. The message then waits, and the failure does not count as an attempt.
@@ -40,7 +39,7 @@ import type { Delivery } from '../message.ts'
 import { scriptsOf } from '../../../connections/migration-scripts.ts'
 import { inboxTables } from '../../../connections/user-tables/inbox-outbox.ts'
 
-/** Calls `run` in a database transaction, and commits the transaction. If `run` throws, rolls the transaction back and rejects. */
+/** Calls `run` in a database transaction, and commits. If `run` throws, rolls back and rejects. */
 export type Transact = <T>(run: (database: Database) => Promise<T>) => Promise<T>
 
 export type InboxEngine = 'sqlite' | 'postgres' | 'mysql'
@@ -70,8 +69,8 @@ export interface Inbox {
     handler: (deliveries: readonly Delivery<T>[], database: Database) => unknown,
   ): (deliveries: readonly Delivery<T>[]) => Promise<unknown>
   /**
-   * Records the delivered messages in the inbox (the table of handled messages), in a transaction that you manage, and
-   * returns the deliveries that have not been handled yet. Handle them in the same transaction. Throws 'fenced'.
+   * Records the deliveries in a transaction that you manage, and returns those that have not been handled yet. Handle
+   * them in the same transaction. Throws 'fenced'.
    */
   fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]>
   /**
@@ -83,9 +82,7 @@ export interface Inbox {
 
 const ownerTable = 'message_inbox_owner'
 const table = 'message_inbox'
-/** The maximum number of expired rows that one transaction deletes. */
 const pruneRowsMax = 1_000
-/** Expired rows of the inbox table are pruned each time this many messages have been handled. */
 const pruneEvery = 10_000
 
 const sharedLock: Readonly<Record<InboxEngine, string>> = {
@@ -107,12 +104,9 @@ class MessageInbox implements Inbox {
   readonly #transact: Transact
   readonly #retentionMs: number
   readonly #ownerQuery: TemplateStringsArray
-  /** For each scope (topic, group and partition), the epoch that this inbox has written to the database, or is currently writing. */
+  /** For each topic, group and partition, the epoch that this inbox has written or is writing. */
   readonly #claims = new Map<string, { readonly epoch: number; readonly done: Promise<void> }>()
-  /**
-   * The number of messages handled since expired inbox rows were last pruned. It starts at a random value, so that
-   * processes which handle only a few messages also take part in pruning.
-   */
+  /** Starts at a random value, so that processes which handle only a few messages also take part in pruning. */
   #messagesSincePrune = Math.floor(Math.random() * pruneEvery)
 
   constructor(options: InboxOptions) {
@@ -155,16 +149,12 @@ class MessageInbox implements Inbox {
   }
 
   async fresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
-    // Raise the epoch in the caller's transaction, because a separate transaction might be blocked until the caller's transaction ends.
+    // A separate transaction might be blocked until the caller's transaction ends.
     for (const [scope, epoch] of epochsOf(deliveries)) await raiseEpoch(database, scope, epoch).catch(rethrowBeforeHandler)
     return this.#recordFresh(database, deliveries).catch(rethrowBeforeHandler)
   }
 
-  /**
-   * Checks that no newer consumer has taken over the partitions. Then records in the inbox table the delivered messages
-   * that have not been handled yet, and returns them. The caller must already have raised the epochs of their
-   * partitions.
-   */
+  /** Checks the fence, and then records and returns the unhandled messages. The epochs must already have been raised. */
   async #recordFresh<D extends Delivery>(database: Database, deliveries: readonly D[]): Promise<D[]> {
     for (const [scope, epoch] of epochsOf(deliveries)) {
       const [row] = await database.sql<Row & { readonly epoch: SqlValue }>(this.#ownerQuery, scope)
@@ -213,10 +203,7 @@ class MessageInbox implements Inbox {
     return pruned
   }
 
-  /**
-   * Raises the stored epoch of the delivered message's partition to the epoch under which the message was delivered.
-   * Only the first message of a lease needs a transaction for this.
-   */
+  /** Only the first message of a lease needs a transaction to raise the epoch. */
   #claimEpoch(delivery: Delivery): Promise<void> {
     const { epoch } = delivery
     const scope = scopeOf(delivery)
@@ -227,7 +214,7 @@ class MessageInbox implements Inbox {
     const claim = { epoch, done }
     this.#claims.set(scope, claim)
     done.catch(() => {
-      // Forget the failed attempt to raise the stored epoch, so that the next message tries again.
+      // The next message tries again.
       if (this.#claims.get(scope) === claim) this.#claims.delete(scope)
     })
     return done
@@ -235,11 +222,8 @@ class MessageInbox implements Inbox {
 }
 
 /**
- * Raises the stored epoch, so that no consumer with an older epoch can write any more. Waits for the transactions of
- * such consumers that are still running.
- *
- * The row is locked only if it must be changed. Otherwise, transactions that start at the same time would all have to
- * wait for each other.
+ * Waits for the running transactions of older consumers. The row is locked only if it must be changed. Otherwise,
+ * transactions that start at the same time would all have to wait for each other.
  */
 async function raiseEpoch(database: Database, scope: string, epoch: number): Promise<void> {
   const readEpoch = async (lock: boolean): Promise<number> => {
@@ -263,10 +247,7 @@ function rethrowBeforeHandler(error: unknown): never {
   throw error
 }
 
-/**
- * Rethrows a handler's error, and marks a full disk as a database outage. The inbox may not have detected the full disk
- * earlier, because its small row can still fit when the tables cannot grow.
- */
+/** Marks a full disk as an outage. The inbox may not have noticed, because its small row can fit when tables cannot grow. */
 function rethrowFromHandler(error: unknown): never {
   if (HeadraceError.is(error) && error.code === 'disk-full' && !isTemporaryFileError(error)) outageErrors.add(error)
   throw error

@@ -62,7 +62,6 @@ export interface RelayOptions {
   readonly onError?: ((error: HeadraceError) => void) | undefined
 }
 
-/** The maximum number of dead letters that one call of `deadLetters` returns. */
 const listMax = 1_000
 
 /** The SQL script that creates the outbox tables, for each database type. Run it in a migration. The script is idempotent. */
@@ -161,7 +160,7 @@ export class OutboxRelay implements AsyncDisposable {
     return this.#feed.listDeadLetters(after, limit)
   }
 
-  /** Queues a dead letter for publishing again, with its original id. Returns false if there is no dead letter at this position. */
+  /** Queues a dead letter again, with its original id. Returns false if there is none at this position. */
   async redrive(position: number): Promise<boolean> {
     checkPosition('position', position)
     const isFound = await this.#feed.redrive(position)
@@ -199,10 +198,7 @@ function checkPosition(name: string, position: number): void {
   checkInteger(name, position, 0, Number.MAX_SAFE_INTEGER)
 }
 
-/**
- * Returns an error if the name is not a valid topic name, and null otherwise. A topic that merely does not exist is not
- * an error here, because it may be declared later.
- */
+/** A topic that merely does not exist is no error here, because it may be declared later. */
 function topicNameError(name: string): HeadraceError | null {
   try {
     checkQueueName('topic', name)

@@ -64,9 +64,8 @@ export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities(
 })
 
 /**
- * When a message is published in a user's transaction, messages that have no queue position yet also count towards the
- * topic's `messagesMax`, but only if that limit is at most this value. For larger limits, counting them would be too
- * expensive.
+ * In a user's transaction, messages without a position count towards `messagesMax` only if that limit is at most this
+ * value. For larger limits, counting them would be too expensive.
  */
 const countedMax = 10_000
 
@@ -107,7 +106,7 @@ class PostgresQueueEngine implements QueueEngine {
   readonly location: string
   readonly #client: QueueClient
   readonly #poller: Poller
-  /** One `QueueAppends` per topic, shared by all objects that represent the topic, so that appends stay in order across callers. */
+  /** All objects for a topic share its appends, so that appends stay in order across callers. */
   readonly #appends = new Map<number, QueueAppends>()
 
   constructor(client: QueueClient, location: string) {
@@ -252,8 +251,7 @@ class PostgresTopic implements QueueTopic {
   }
 
   async sharing(group: string): Promise<Sharing> {
-    // Validate the name first. The statement is shared with other callers, and a name that the server refuses would make it fail
-    // for all of them.
+    // The statement is shared with other callers, and a name that the server refuses would make it fail for all of them.
     checkQueueName('group', group)
     return this.#poller.sharing(this.#topicId, group)
   }
@@ -394,5 +392,5 @@ class PostgresTopic implements QueueTopic {
   }
 }
 
-/** Keeps only the numeric ids. Dead letters are identified by numbers, so no other id can match a dead letter. */
+/** Dead letters are identified by numbers, so no other id can match. */
 const deadLetterNumbers = (names: readonly string[]): string[] => names.filter((name) => /^\d{1,18}$/.test(name))

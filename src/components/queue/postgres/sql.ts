@@ -33,13 +33,9 @@ import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export const queueChannel = 'headrace_queue'
 
-/** The SQLSTATE that the database functions raise if the caller's lease has ended. */
 export const leaseLostSqlState = 'HR001'
 
-/**
- * The maximum number of due messages per partition and group that one call of the SQL function `promote` adds to the
- * delivery order. The same limit applies to an append, which calls `promote` first.
- */
+/** How many due messages per partition and group one call of `promote`, or one append, adds to the delivery order. */
 export const promotedMax = 1_000
 
 /** Describes the queue tables as migration steps (`connections/migration-steps.ts`). */

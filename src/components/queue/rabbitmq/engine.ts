@@ -32,7 +32,7 @@ import { declareTopic, reusesIdsName } from './topology.ts'
 import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'
 import { withOldCapabilities } from '../../../deprecated/queue/capabilities.ts'
 
-/** How long `close` waits for the broker to confirm the messages that the engine is moving between queues, in milliseconds. */
+/** How long `close` waits for the broker to confirm the messages that the engine is moving between queues. */
 const closeFlushMs = 2_000
 
 export const rabbitmqQueueCapabilities: QueueCapabilities = withOldCapabilities({
@@ -142,8 +142,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     await checkNotUpgrading(this, name, groups)
     const partitions = await findPartitions(this.consuming, this.options, name, groups)
     const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
-    // The groups of a topic from version 0.1.0 lack some queues, unless a newer version has declared the topic since. Create the
-    // missing queues.
+    // The groups of a topic from version 0.1.0 lack some queues, unless a newer version has declared the topic since.
     if (isFirstFormat) await declareTopic(this.consuming, this.options, { name, partitions, groups }, true)
     const reusesIds = await hasExchange(this.consuming, this.options, reusesIdsName(name))
     const topic = this.#topic(name, partitions, isFirstFormat)
@@ -170,10 +169,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     return `RabbitmqQueue(${this.options.target.address})`
   }
 
-  /**
-   * Returns the object for a topic, and creates it if necessary. While the caller was waiting for the broker, another
-   * call may have created the object, or the engine may have been closed.
-   */
+  /** While the caller was waiting for the broker, another call may have created the topic's object, or closed the engine. */
   #topic(name: string, partitions: number, isFirstFormat: boolean): RabbitTopic {
     this.#lifetime.throwIfClosed()
     const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)

@@ -60,7 +60,6 @@ export const sqliteQueueCapabilities: QueueCapabilities = withOldCapabilities({
   pauses: true,
 })
 
-/** The maximum number of calls that are committed in one transaction. */
 const groupCallsMax = 4_096
 
 /** Creates a message queue engine that stores its messages in a SQLite file: `createQueue({ engine: sqliteQueue({ file }) })`. */
@@ -125,10 +124,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     })
   }
 
-  /**
-   * Runs a write in the next group commit. If `durable` is true, the call resolves only when the write is on disk.
-   * After the commit, the watchers that `touches` selects are woken.
-   */
+  /** If `durable` is true, resolves only when the write is on disk. `touches` selects the watchers that the commit wakes. */
   step<T>(durable: boolean, run: () => T, touches: WakeScope = durable ? 'all' : 'none'): Promise<T> {
     return this.#groups.call(run, durable, touches)
   }
@@ -138,7 +134,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     return this.#file.read(run)
   }
 
-  /** Calls `wake` when the data for `watchKey` may have changed, or when the engine closes. Returns a function that stops watching. */
+  /** Calls `wake` when the data for `watchKey` may have changed, or the engine closes. Returns a function that unwatches. */
   watch(wake: () => void, watchKey: string): () => void {
     this.#watchers.set(wake, watchKey)
     this.#stopPolling ??= this.#lifetime.every(this.#pollMs, 'busy', () => this.#poll())
@@ -162,10 +158,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
     for (const wake of this.#watchers.keys()) wake()
   }
 
-  /**
-   * Wakes only the watchers of the partitions that the committed writes affect. A woken watcher queries its partition,
-   * which costs more than appending a message.
-   */
+  /** Wakes only the affected watchers, because a woken watcher's query costs more than appending a message. */
   #wakeFor(group: readonly { readonly note: WakeScope }[]): void {
     const watchKeys = new Set<string>()
     let all = false

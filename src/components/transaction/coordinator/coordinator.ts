@@ -51,10 +51,7 @@ import { runCallback } from './transaction-scope.ts'
 import { oldBeginOptions, type Site, siteOf } from '../../../deprecated/transaction/deployment-aliases.ts'
 import { renameOldOptionsWithWarning } from '../../../std/options/deprecation.ts'
 
-/**
- * The error codes after which the transaction is retried. A commit whose response was lost is not retried, because that
- * commit may have succeeded.
- */
+/** A commit whose response was lost is not retried, because that commit may have succeeded. */
 const transientCodes: ReadonlySet<string> = new Set([
   'sql-conflict',
   'sql-busy',
@@ -106,7 +103,7 @@ export async function openCoordinator(options: CoordinatorOptions, { isOfApp }: 
   return coordinator
 }
 
-/** A `transaction()` callback inside which the current code is running. `outer` is the enclosing callback, if there is one. */
+/** A `transaction()` callback inside which the current code is running. */
 interface CallbackScope {
   readonly coordinator: Coordinator
   open: boolean
@@ -114,14 +111,13 @@ interface CallbackScope {
 }
 
 /**
- * The number of transactions per coordinator that are checked for a nested `transaction()` call inside their callback.
- * The check uses AsyncLocalStorage, which slows down every promise in the process and adds about a quarter to the
- * duration of a small transaction. Checking only the first transactions is enough, because code that nests transactions
- * will have run by then.
+ * Only a coordinator's first transactions are checked for a nested `transaction()`, because AsyncLocalStorage slows
+ * down every promise in the process, and adds about a quarter to a small transaction. Code that nests will have run by
+ * then.
  */
 const nestingChecksMax = 1_000
 
-/** Tracks the `transaction()` callback that is currently running. All coordinators in the process share this storage. */
+/** All coordinators in the process share this storage. */
 const scopes = new AsyncLocalStorage<CallbackScope>()
 
 function isInsideCallback(coordinator: Coordinator): boolean {
@@ -239,13 +235,11 @@ class OpenCoordinator implements AppCoordinator {
         stats.recordTransaction(tx.usedDatabases, true, attempt, retriesMax)
         return result.value
       }
-      // A database that cannot prepare must be the one that stores the transaction's decision (`tx.home`). The coordinator learns
-      // that a server cannot prepare only when it first connects, so an early attempt may have chosen the wrong database for the
-      // decision.
+      // A database that cannot prepare must store the decision. The coordinator learns that a server cannot prepare
+      // only when it first connects, so an early attempt may have chosen the wrong home.
       const hadWrongHome =
         HeadraceError.is(result.error) && result.error.code === 'protocol-unavailable' && this.#homeFor(databases, rest.home) !== tx.home
-      // An error from the caller's own code does not indicate a database problem, so it is neither retried nor counted in the
-      // success rates.
+      // An error of the caller's own code is no database problem, so it is neither retried nor counted in the success rates.
       if (!result.transient && !hadWrongHome) throw result.error
       const pauseMs = backoffMs(attempt, this.#limits.retryBaseMs, this.#limits.retryMaxMs, this.#random)
       const shouldRetry = attempt < retriesMax && clock.now() + pauseMs + 1 < deadline
@@ -333,8 +327,7 @@ class OpenCoordinator implements AppCoordinator {
       release()
       this.#slots.release()
     }
-    // The transaction may have been cancelled since it acquired its concurrency slot. `OpenTransaction` would miss that, because
-    // its listener is called only for a later cancellation.
+    // `OpenTransaction` would miss a cancellation since the slot was acquired, because its listener sees only later ones.
     if (cancellation.isCancelled) {
       onEnd()
       throw cancellation.reason
@@ -388,8 +381,7 @@ class OpenCoordinator implements AppCoordinator {
     } catch (error) {
       const { vote } = tx
       await tx.abort(error)
-      // The transaction's callback may have caught a failed statement's error and thrown a different one. So retry if either of
-      // the two errors is transient.
+      // The callback may have caught a failed statement's error and thrown a different one, so both errors count.
       return { error, transient: !cancellation.isCancelled && (isTransient(error) || isTransient(vote)) }
     } finally {
       scope.open = false
@@ -399,16 +391,12 @@ class OpenCoordinator implements AppCoordinator {
   #shouldCheckNesting(): boolean {
     if (this.#nestingChecks > nestingChecksMax) return false
     this.#nestingChecks += 1
-    // Disabling the shared AsyncLocalStorage is safe. Any other coordinator that still uses it to detect nested transactions
-    // enables it again with `scopes.run`.
+    // This is safe, because any other coordinator that still checks for nesting enables the storage again with `scopes.run`.
     if (this.#nestingChecks > nestingChecksMax) scopes.disable()
     return this.#nestingChecks <= nestingChecksMax
   }
 
-  /**
-   * Creates a `Cancellation` that fires when the timeout expires, the caller's signal aborts, or the coordinator
-   * closes. After `release` is called, none of these events has an effect.
-   */
+  /** Fires when the timeout expires, the caller's signal aborts, or the coordinator closes, but not after `release`. */
   #createCancellation(timeoutMs: number, signal: AbortSignal | undefined): { readonly cancellation: Cancellation; release(): void } {
     const cancellation = new Cancellation()
     const onAbort = (): void => cancellation.cancel(signal?.reason)
@@ -445,7 +433,6 @@ class OpenCoordinator implements AppCoordinator {
     await this.deployment.close()
   }
 
-  /** Resolves when no transaction is running or queued. */
   async #waitUntilIdle(): Promise<void> {
     while (this.#running.size > 0) await Promise.all([...this.#running.values()].map((each) => each.promise))
   }

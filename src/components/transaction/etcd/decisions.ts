@@ -42,39 +42,24 @@ export type EtcdDecisionsOptions = EtcdConnectionOptions
 
 /** A log that stores commit decisions in etcd. Close it after closing the coordinators that use it. */
 export interface EtcdDecisions extends DecisionLog, AsyncDisposable {
-  /** The prefix of all etcd keys that this log of commit decisions uses. */
+  /** The prefix of all etcd keys of this log. */
   readonly prefix: string
   /**
-   * Returns true if the deployment has used this store of commit decisions. False proves that the deployment never
-   * prepared a transaction for this store, with this key prefix, in this etcd cluster.
+   * Returns true if the deployment has used this log. False proves that the deployment never prepared a transaction for
+   * this log, with this prefix, in this etcd cluster.
    */
   wasUsedBy(deployment: string): Promise<boolean>
   close(): Promise<void>
 }
 
-/**
- * The maximum number of decisions that one etcd transaction deletes. One of the transaction's operations is reserved
- * for writing the etcd key `repeats`, which prevents a late request from recreating a deleted decision.
- */
+/** One operation of an etcd transaction is reserved for writing `repeats`. */
 const deletesMax = operationsMax - 1
-/**
- * The maximum number of attempts to write a decision. An attempt fails if the etcd key `repeats` has changed in the
- * meantime. That key keeps late requests from recreating deleted decisions: it changes whenever a decision with that
- * risk is deleted.
- */
+/** An attempt to write a decision fails if `repeats` has changed in the meantime. */
 const attemptsMax = 10
-/**
- * This process remembers the global transaction ids (gids) for which it has no etcd request in flight, up to this
- * number. For any other gid, a late request could recreate a deleted decision. To prevent that, deleting the decision
- * also changes the etcd key `repeats`, which costs every other process one extra write attempt.
- */
+/** Deleting the decision of a forgotten gid changes `repeats`, which costs every other process one extra write attempt. */
 const settledGidsMax = 20_000
 
-/**
- * The etcd keys that a read returned, and the revision that the etcd key named `repeats` had at the same moment. That
- * key guards against late requests: it is written whenever a commit decision is deleted and a late request could
- * recreate it.
- */
+/** The keys that a read returned, and the revision that `repeats` had at the same moment. */
 interface ReadResult {
   readonly items: readonly KeyValue[]
   /** True if the read also asked for a usage key, and found it. */
@@ -82,12 +67,8 @@ interface ReadResult {
   readonly repeats: bigint
 }
 
-/** The result of one request to create the etcd key that stores a transaction's decision. */
 interface InsertResult {
-  /**
-   * The decision that etcd now stores. Null if etcd stores no decision and refused the insert because the `repeats` key
-   * had changed. That key changes when a decision is deleted, so that a late request cannot recreate the decision.
-   */
+  /** Null if etcd stores no decision, and refused the insert because `repeats` had changed. */
   readonly stored: Decision | null
   readonly wasRetried: boolean
 }
@@ -105,15 +86,9 @@ class EtcdDecisionLog implements EtcdDecisions {
   readonly prefix: string
   readonly #connection: EtcdConnection
   readonly #keys: Readonly<Record<'gid' | 'registered' | 'deployment' | 'repeats', string>>
-  /**
-   * The last known revision of the etcd key `repeats`, which every write compares so that a late request cannot
-   * recreate a deleted decision. If this revision is out of date, the next write fails once and is retried.
-   */
+  /** If this revision is out of date, the next write fails once and is retried. */
   #repeatsRevision = 0n
-  /**
-   * The global transaction ids (gids) of the transactions that were begun through this decision log object and have no
-   * etcd request in flight.
-   */
+  /** The transactions that were begun through this object, and have no request in flight. */
   readonly #settledGids = new Set<string>()
   /** The usage keys that this object has written. None is written twice, because a lost usage key shows lost decisions. */
   readonly #usageKeys = new Set<string>()
@@ -219,14 +194,13 @@ class EtcdDecisionLog implements EtcdDecisions {
   }
 
   /**
-   * Handles a failed write of a commit decision. Returns the decision if it can be read from etcd. Rethrows `error`
-   * only if the commit is not stored and never will be. Otherwise throws 'transaction-unknown'.
+   * Returns the decision if it can be read from etcd. Rethrows `error` only if the commit is not stored and never will
+   * be. Otherwise throws 'transaction-unknown'.
    */
   async #resolveFailedCommit(gid: string, repeats: bigint, error: unknown): Promise<InsertResult> {
     if (!mayBeApplied(error) || fieldOf(error, 'code') === 'decision-log-differs') throw error
-    // etcd has refused the commit decision because its storage is full. It would also refuse an abort decision, so the branches
-    // would stay prepared. But etcd has responded and still serves reads, so read the decision's key to find out whether a
-    // decision is stored.
+    // A full etcd would also refuse an abort decision, so the branches would stay prepared. But etcd has responded and
+    // still serves reads, so read whether a decision is stored.
     const wasRejectedAsFull = hasFailureReason('full', error) && !mayBeInFlight(error)
     const found = wasRejectedAsFull ? await this.#read('reading a decision', [get(this.#keys.gid + gid)]).catch(() => undefined) : undefined
     if (found?.items[0] !== undefined) return { stored: parseDecision(found.items[0]), wasRetried: false }

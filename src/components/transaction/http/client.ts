@@ -112,7 +112,6 @@ const limitTable = {
 type Limits = { readonly [K in keyof typeof limitTable]: number }
 
 const responseHeaderBytesMax = 16_384
-/** The headers that the client sets itself. Users cannot set these headers. */
 const reservedHeaders: ReadonlySet<string> = new Set([
   ...Object.values(callHeaders),
   ...[
@@ -187,10 +186,7 @@ class UndiciClient implements HttpClient {
     }
   }
 
-  /**
-   * Destroys the connections, which makes the calls in flight fail. Their concurrency slots pass to the queued calls,
-   * which are then refused immediately.
-   */
+  /** The calls in flight fail with their connections. Their slots pass to the queued calls, which are then refused. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       const connections = await this.#connections?.catch(() => undefined)

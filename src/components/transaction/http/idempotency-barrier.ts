@@ -15,8 +15,8 @@
  * - A `confirm` without a preceding `try` fails with 'call-early'.
  * - If a `confirm` and a `cancel` arrive concurrently, one of them runs and the other is refused.
  *
- * The row of the `try` serves as the lock of its branch. A `confirm` or `cancel` first updates that row, and only then
- * reads the other rows.
+ * The *opening row*, which is the row of the `try`, serves as the lock of its branch. A `confirm` or `cancel` first
+ * updates that row, and only then reads the other rows.
  *
  * The design is based on the sub-transaction barrier of DTM (https://dtm.pub).
  */
@@ -46,10 +46,7 @@ type Compensation = keyof typeof compensatedOperationOf
 type FollowUp = keyof typeof precedingOperationOf
 export type CallOperation = 'do' | 'try' | 'can-commit' | Compensation | FollowUp
 
-/**
- * Returns the operation that opens the branch which `operation` continues or compensates, such as 'try' for 'confirm'.
- * Returns null if `operation` itself opens a branch.
- */
+/** Returns 'try' for 'confirm', for example. Returns null if `operation` itself opens a branch. */
 const openingOperationOf = (operation: CallOperation): string | null =>
   (({ ...compensatedOperationOf, ...precedingOperationOf }) as Readonly<Record<string, string>>)[operation] ?? null
 
@@ -71,8 +68,7 @@ export interface BranchCall {
 }
 
 /**
- * The result of a saga, TCC or three-phase commit call that passed through `barrier`, the guard against duplicated and
- * out-of-order calls. `outcome` is `done` if the handler ran now, `repeated` if the call was handled earlier and
+ * The result of `barrier`. `outcome` is `done` if the handler ran now, `repeated` if the call was handled earlier and
  * `answer` is its stored result, or `empty` if there was nothing to undo.
  */
 export interface BarrierEnd<T> {
@@ -89,7 +85,7 @@ export const postgresBarrierSql = scripts.postgres
 export const mysqlBarrierSql = scripts.mysql
 export const sqliteBarrierSql = scripts.sqlite
 
-/** Reads the gid, branch, operation and attempt from the request headers. Throws 'call-invalid' if a header is missing or invalid. */
+/** Reads the identity of a call from the request headers. Throws 'call-invalid' if a header is missing or invalid. */
 export function branchCall(headers: Readonly<Record<string, string | readonly string[] | undefined>>): BranchCall {
   const readHeader = (name: string): string => {
     const header = headers[name]
@@ -113,9 +109,9 @@ export function branchCall(headers: Readonly<Record<string, string | readonly st
 }
 
 /**
- * Handles a call that a service receives from a saga, a TCC transaction or a three-phase commit. Executes the function
- * `run` at most once, even if the call is repeated. `run` executes in the open transaction of `database`, and its
- * result is stored as JSON. If `run` throws, you must roll back that transaction. No record of the call then remains.
+ * Executes `run` at most once for a call from a saga, a TCC transaction or a three-phase commit. `run` executes in the
+ * open transaction of `database`, and its result is stored as JSON. If `run` throws, you must roll back that
+ * transaction. No record of the call then remains.
  *
  * Throws 'call-late' or 'call-early' if the call is out of order, and 'result-invalid' if the result is not JSON of at
  * most 64 KiB.
@@ -139,14 +135,13 @@ export async function barrier<T>(database: Database, call: BranchCall, run: () =
 }
 
 /**
- * Deletes old rows from `saga_barrier`, the table that records each received call in order to detect duplicate and late
- * calls. A transaction's rows are deleted if its last call arrived before the time `before`, in milliseconds since
- * 1970. Returns the number of deleted rows. Retain the rows for longer than any call can be delayed.
+ * Deletes the barrier's rows of the transactions whose last call arrived before the time `before`, in milliseconds
+ * since the Unix epoch. Returns the number of deleted rows. Retain the rows for longer than any call can be delayed.
  */
 export async function pruneBarrier(database: Database, before: number, limit = 1_000): Promise<number> {
   const found = await database.sql<{ gid: string }>`select gid from saga_barrier group by gid having max(at) < ${before} limit ${limit}`
   const gids = found.map(({ gid }) => gid)
-  // Check the age of each transaction's rows again under a lock, because new calls may have added rows since the first query.
+  // Check the age again under a lock, because new calls may have added rows since the first query.
   const rows = await database.selectIn<{ gid: string; at: number }>(table, 'gid', gids, { columns: ['gid', 'at'], lock: true })
   const fresh = new Set(rows.filter(({ at }) => Number(at) >= before).map(({ gid }) => gid))
   return database.deleteIn(
@@ -168,32 +163,26 @@ async function insertRow(database: Database, { gid, branch, operation }: BranchC
 }
 
 /**
- * Locks the row that records the branch's opening call (such as a TCC `try`) until the transaction ends. If the opening
- * call never arrived and the current call is its compensation, inserts that row and returns true.
- *
- * The row is updated, not just locked. Under repeatable read, the update makes a concurrent transaction with an older
- * snapshot fail.
+ * If the opening call never arrived and this call is its compensation, inserts the row and returns true. The row is
+ * updated, not just locked, so that under repeatable read a concurrent transaction with an older snapshot fails.
  */
 async function lockOpeningRow(database: Database, call: BranchCall, rowOperation: string): Promise<boolean> {
   const { gid, branch, operation } = call
   const touchRow = () =>
     database.updateMany(table, ['gid', 'branch', 'operation'], [{ gid, branch, operation: rowOperation, at: Date.now() }])
   if ((await touchRow()) === 1) return false
-  // The call that must precede this one (such as the `try` before a `confirm`) has not committed its row. Refuse this call as too
-  // early, even though that commit may be about to happen. The row serves as the lock of the branch. Without that lock, a
-  // compensation could run concurrently with this call.
+  // The opening row is not committed. Refuse this call as too early, even though that commit may be about to happen.
+  // Without the row's lock, a compensation could run concurrently with this call.
   if (!(operation in compensatedOperationOf)) throw earlyCallError(call)
   if (await insertRow(database, call, rowOperation)) return true
-  // The row that records the branch's first operation (such as a TCC `try`) was missing during the update above. Another call has
-  // inserted it since, so lock that row now.
+  // Another call has inserted the opening row since the update above, so lock that row now.
   await touchRow()
   return false
 }
 
 /**
- * Reads the rows that record the calls which a branch has received (its barrier rows), without locking them. On MySQL,
- * a locking read would also lock the rows of other branches. No lock is needed, because every call that adds a row
- * holds the lock on the row of the branch's first operation, such as a TCC `try`.
+ * On MySQL, a locking read would also lock the rows of other branches. No lock is needed, because every call that adds
+ * a row holds the lock on the opening row.
  */
 async function readBranchRows(database: Database, { gid, branch }: BranchCall): Promise<BarrierRow[]> {
   const rows = await database.selectIn(table, ['gid', 'branch'], [[gid, branch]], { lock: false })
@@ -258,9 +247,8 @@ export interface CallReply {
 }
 
 /**
- * Handles one call from a saga, TCC transaction or three-phase commit in one database transaction. `barrier` records
- * each call in the database, which makes duplicate, late and out-of-order calls harmless. Returns the HTTP status and
- * the JSON body for the response. Never throws.
+ * Handles one call from a saga, TCC transaction or three-phase commit in one database transaction. The call passes
+ * through `barrier`. Returns the HTTP status and the JSON body for the response. Never throws.
  *
  *   server.post('/wallet', async (request, reply) => {
  *     const { status, body } = await receiveCall({ headers: request.headers, transaction, handlers: { try, confirm, cancel } })

@@ -85,10 +85,7 @@ export function httpParticipant<Input, Result = unknown>(
   }
 }
 
-/**
- * Sends one attempt of a call. If `mayRefuse` is true, a refusal by the service is thrown as `StepRefused`. Otherwise
- * the operation must not be refused, and a refusal is a failure that is not retried.
- */
+/** A refusal by the service is thrown as `StepRefused` if `mayRefuse` is true, and is otherwise a failure without retries. */
 async function send(client: HttpClient, context: CallContext, request: HttpRequest, mayRefuse: boolean): Promise<unknown> {
   const { gid, branch, operation, attempt, idempotencyKey, signal } = context
   try {

@@ -19,15 +19,12 @@ function checkRunId(id: unknown): asserts id is string {
   )
 }
 
-/**
- * Returns the gid by which other services identify a run. The gid is deterministic, so every process that starts the
- * same run computes the same gid.
- */
+/** Other services identify a run by its gid. Every process that starts the same run computes the same gid. */
 function runGid(deployment: string, stored: string, id: string): string {
   return `${deployment}_${createHash('sha256').update(`${stored}\0${id}`).digest('hex').slice(0, digestLength)}`
 }
 
-/** Validates the id and the input, and returns the run to store. Throws 'input-invalid' or 'saga-id-invalid'. */
+/** Throws 'input-invalid' or 'saga-id-invalid'. */
 export async function newRun(
   definition: RunDefinition,
   deployment: string,

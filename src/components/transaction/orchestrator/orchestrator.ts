@@ -79,10 +79,7 @@ class LogOrchestrator implements Orchestrator {
   readonly #wakeup = new Wakeup()
   /** Ends when `close()` is called. No new call is started after that. */
   readonly #lifetime = new Lifetime(closedError)
-  /**
-   * While this lifetime is open, `wait()` calls can receive the results of their runs. It stays open longer than
-   * `#lifetime`: until `close()` has abandoned the remaining runs.
-   */
+  /** Stays open until `close()` has abandoned the remaining runs, so that `wait()` calls can receive their results. */
   readonly #waitersLifetime = new Lifetime(closedError)
   #starting = 0
 
@@ -177,7 +174,7 @@ class LogOrchestrator implements Orchestrator {
       if (run === null || run.name !== definition.storedName) throw unknownRunError()
       if (run.status !== 'completed') return { status: run.status as 'undone' | 'parked', error: errorOf(run) }
       const records = await withAbort(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
-      // The run's journal has no records, so the run was deleted from the saga log after it completed.
+      // The run was deleted from the log after it completed.
       if (records.length === 0) throw unknownRunError()
       return { status: 'completed', results: definition.results(RunState.of(records)) }
     } finally {
@@ -207,7 +204,7 @@ class LogOrchestrator implements Orchestrator {
 
   async redrive(id: string): Promise<boolean> {
     if (!(await this.#lifetime.call(() => redriveRun(this.#log, id)))) return false
-    // The redrive has already succeeded. This read only provides the run's name for the diagnostic event, so ignore a failure.
+    // The redrive has already succeeded. This read only provides the run's name for the event, so ignore a failure.
     const [run] = await this.#log.read([id]).catch(() => [])
     if (run !== undefined) this.#publishEvent(run, 'redriven', null)
     this.wake()
@@ -242,8 +239,7 @@ class LogOrchestrator implements Orchestrator {
     await deadline.wait(this.#lifetime.settled())
     for (const entry of this.#entries.values()) this.#abandonEntry(entry, new RunLeft('closing'))
     this.#waitersLifetime.end()
-    // Calls to the saga log that start or claim runs may still be in flight, and may assign more runs to this process. Wait for
-    // these calls, so that `leave()` below releases those runs too.
+    // Calls in flight may assign more runs to this process. Wait for them, so that `leave()` releases those runs too.
     await deadline.waitWithGrace(this.#lifetime.settled())
     await deadline.waitWithGrace(this.#ownership.leave())
   }
@@ -266,7 +262,7 @@ class LogOrchestrator implements Orchestrator {
     const { signal } = this.#lifetime
     const pause = (ms: number, until: AbortSignal): Promise<void> => this.#clock.pause(ms, until)
     for (let failures = 0; !signal.aborted;) {
-      // Run the polls concurrently and independently. A saga log that refuses writes may still be able to report which runs have ended.
+      // The polls are independent. A log that refuses writes may still be able to report which runs have ended.
       const polls = await Promise.allSettled([
         this.#isWorker && this.#claimScheduler.poll(),
         this.#waiters.poll((id) => this.#entries.has(id)),
@@ -280,7 +276,7 @@ class LogOrchestrator implements Orchestrator {
     }
   }
 
-  /** Deletes old runs periodically. This is a separate loop, because pruning can take a long time and must not delay any run. */
+  /** This is a separate loop, because pruning can take a long time and must not delay any run. */
   async #pruneLoop(): Promise<void> {
     for (;;) {
       await this.#clock.pause(this.#limits.pruneEveryMs, this.#lifetime.signal)
@@ -314,23 +310,20 @@ class LogOrchestrator implements Orchestrator {
     entry.run?.leave(reason)
   }
 
-  /** Waits until the limit on concurrent runs allows another run, then executes the run. Never throws. */
+  /** Waits for a slot first. Never throws. */
   async #executeRun(stored: StoredRun, entry: RunEntry): Promise<void> {
     const hasSlot = await this.#slots.acquire(entry.abortController.signal)
     try {
       if (hasSlot) await this.#drive(stored, entry)
     } catch (error) {
       const abandoned = error instanceof RunLeft ? error : null
-      // This process has stopped executing the run, but the saga log may still list the run as assigned to this process. So
-      // schedule a sweep, which finds and resumes such runs. Do so even if the run was taken over: this process may itself have
-      // taken it over, through a request whose response was lost.
+      // The log may still assign the run to this process, so schedule a sweep. Do so even if the run was taken over:
+      // this process may itself have taken it over, through a request whose response was lost.
       if (abandoned?.why !== 'closing') this.#scheduleSweep()
       if (abandoned?.why === 'log') this.#publishEvent(stored, 'lost', runError(abandoned.cause).code)
       if (abandoned?.why === 'taken') this.#publishEvent(stored, 'lost', 'saga-taken')
     } finally {
-      // Remove the run from the runs that this process is executing (`#entries`) in the same event loop turn that scheduled the
-      // sweep. A sweep reclaims the runs that are assigned to this process but are not in `#entries`, so it would otherwise miss
-      // this run.
+      // Remove the entry in the same turn that scheduled the sweep, because a sweep skips the runs in `#entries`.
       if (this.#entries.get(stored.id) === entry) this.#entries.delete(stored.id)
       if (hasSlot) this.#slots.release()
       if (this.#claimScheduler.canClaimMore) this.wake()
@@ -340,8 +333,7 @@ class LogOrchestrator implements Orchestrator {
   async #drive(stored: StoredRun, entry: RunEntry): Promise<void> {
     const definition = this.#definitions.get(stored.name)
     if (definition === undefined) return
-    // Wait for any sweep in flight. A sweep reclaims the runs that the saga log has already assigned to this process. It could
-    // claim this run again under a higher epoch, which would abort the run in the middle of its first call.
+    // A sweep in flight could claim this run again under a higher epoch, which would abort the run during its first call.
     if (this.#claimScheduler.sweeping !== null) await withAbort(this.#claimScheduler.sweeping, entry.abortController.signal)
     const records = stored.records === 0 ? [] : await this.#log.records(stored.id)
     if (entry.abortController.signal.aborted) throw new RunLeft('closing')

@@ -55,34 +55,20 @@ export interface ParticipantSagaLogOptions {
   readonly writesMax?: number | undefined
 }
 
-/** The maximum number of writes in one commit. */
 const batchMax = 256
 
-/**
- * When a query finds no rows, the saga log checks whether row-level security hides them. A passed check stays valid for
- * this many milliseconds.
- */
+/** When a query finds no rows, the log checks whether row-level security hides them. A passed check lasts this long. */
 const rowSecurityCheckMs = 60_000
 const rowSecuritySql = [inaccessibleTablesSql([runTable, recordTable])]
-/**
- * The query that checks whether row-level security hides rows of the saga log, in the form that a template tag function
- * such as `sql` expects.
- */
 const rowSecurityTemplate = Object.assign([...rowSecuritySql], { raw: rowSecuritySql })
 
 type Settle = () => void
 
 interface PendingWrite {
   readonly id: string
-  /**
-   * True if the write locks the row of its run. False for a write that changes no existing run, so that it does not
-   * wait for a session that has locked the row.
-   */
+  /** False for a write that changes no existing run, so that it does not wait for a session that has locked the run's row. */
   readonly locks: boolean
-  /**
-   * Receives the current state of the run, or null if the run does not exist. Returns the change to store, or throws to
-   * refuse the write.
-   */
+  /** Returns the change to store, or throws to refuse the write. `run` is null if the run does not exist. */
   apply(run: StoredRun | null): Change
   resolve(value: unknown): void
   reject(error: unknown): void
@@ -114,7 +100,7 @@ class ParticipantLog implements SagaLog {
   #writes: PendingWrite[] = []
   readonly #coalescer = new Coalescer(() => this.#writeBatch())
   #claimCount = 0
-  /** The earliest time of the next row-level security check, as a `performance.now()` value. */
+  /** A `performance.now()` value. */
   #nextRowSecurityCheckAt = 0
 
   constructor(participant: Participant, options: ParticipantSagaLogOptions) {
@@ -158,7 +144,7 @@ class ParticipantLog implements SagaLog {
   async claim({ owner, from, names, limit, except = [] }: ClaimRequest): Promise<StoredRun[]> {
     const known = new Set(except)
     const ids: string[] = []
-    // Rotate which saga definition is queried first. Otherwise a definition with many runs could starve the other definitions.
+    // Rotate the first definition. Otherwise a definition with many runs could starve the other definitions.
     const first = this.#claimCount++ % Math.max(1, names.length)
     for (const other of from) {
       for (const name of [...names.slice(first), ...names.slice(0, first)]) {
@@ -209,8 +195,7 @@ class ParticipantLog implements SagaLog {
     const { reader } = this.#participant
     const found: StoredRun[] = []
     let from = after
-    // Filter the runs by their definition's name here instead of in SQL. There are few definitions, and most runs have one of the
-    // requested names.
+    // Filter by name here instead of in SQL. There are few definitions, and most runs have one of the requested names.
     for (;;) {
       const rows =
         status === undefined
@@ -228,11 +213,11 @@ class ParticipantLog implements SagaLog {
     const rows = await this.#participant.reader.sql`select name, status, count(*) as count, min(started_at) as oldest
       from saga_run where status in ('running', 'parked') group by name, status`
     if (rows.length === 0) await this.#checkRowSecurity()
-    // Filter the run counts by saga or transaction name here instead of in SQL, because there are only a few names.
+    // Filter here instead of in SQL, because there are only a few names.
     return rows.map(parseRunCountRow).filter(({ name }) => names?.includes(name) ?? true)
   }
 
-  /** Called when a query has found no rows. Throws 'engine-refused' if row-level security hides the rows from this connection. */
+  /** Throws 'engine-refused' if row-level security hides the rows from this connection. */
   async #checkRowSecurity(): Promise<void> {
     const { engine, name, reader } = this.#participant
     if (engine !== 'postgres' || performance.now() < this.#nextRowSecurityCheckAt) return
@@ -275,8 +260,7 @@ class ParticipantLog implements SagaLog {
     }
     if (expiredIds.length === 0) return 0
     return this.#transaction(async (database) => {
-      // Check again under the lock. Since the first query, another process may have pruned a run, and a new run may have been
-      // started with the same id.
+      // Check again under the lock. Since the first query, a run may have been pruned, and started again with the same id.
       const stillExpired = (await lockRuns(database, expiredIds))
         .filter(({ name, status, changedAt }) => ended.includes(status) && changedAt < before && (names?.includes(name) ?? true))
         .map(({ id }) => id)
@@ -328,16 +312,12 @@ class ParticipantLog implements SagaLog {
         return this.#commit(batch.slice(half))
       }
       for (const { reject } of batch) reject(error)
-      // If the saga log is closing, also reject all queued writes, so that `close()` does not wait for each remaining group of
-      // writes to fail in turn.
+      // Also reject the queued writes, so that `close()` does not wait for each remaining group to fail in turn.
       if (this.#lifetime.isClosed) for (const { reject } of this.#writes.splice(0)) reject(error)
     }
   }
 
-  /**
-   * Takes the next batch of writes from the queue. A batch contains at most one write per run, because each write must
-   * see the effect of the run's previous write.
-   */
+  /** A batch contains at most one write per run, because each write must see the effect of the run's previous write. */
   #nextBatch(): PendingWrite[] {
     const ids = new Set<string>()
     const batch: PendingWrite[] = []
@@ -405,19 +385,12 @@ function runOf(row: Readonly<Record<string, unknown>>): StoredRun {
   return run.error === null ? run : { ...run, error: unescapedJson(run.error) }
 }
 
-/** Returns true if PostgreSQL refused a character that the database's encoding lacks (SQLSTATE untranslatable_character). */
 const isUntranslatableCharacter = (error: unknown): boolean => HeadraceError.is(error) && error.details?.['sqlState'] === '22P05'
 
-/**
- * Invalid run ids must not be sent to the database. The server may refuse to compare such text with the id column,
- * which would fail a statement that other requests share.
- */
+/** The server may refuse to compare an invalid id with the id column, which would fail a statement that others share. */
 const isValidRunId = (id: string): boolean => runIdPattern.test(id)
 
-/**
- * Loads the existing runs that these writes refer to, and returns them by id. A run that has no row yet is not locked:
- * if two processes start it concurrently, their inserts conflict anyway.
- */
+/** A run that has no row yet is not locked. If two processes start it concurrently, their inserts conflict anyway. */
 async function loadRuns(database: Database, writes: readonly PendingWrite[]): Promise<Map<string, StoredRun>> {
   const ids = writes.map(({ id }) => id)
   const rows = await database.selectIn<{ id: string }>(runTable, 'id', ids, { columns: ['id'], lock: false })
@@ -427,10 +400,7 @@ async function loadRuns(database: Database, writes: readonly PendingWrite[]): Pr
   return new Map([...read, ...(await lockRuns(database, idsOf(true)))].map((run) => [run.id, run]))
 }
 
-/**
- * Locks and returns the runs with these ids. The rows are locked in the order of their ids, so that two transactions
- * that lock the same rows cannot deadlock.
- */
+/** The rows are locked in the order of their ids, so that two transactions cannot deadlock. */
 async function lockRuns(database: Database, ids: readonly string[]): Promise<StoredRun[]> {
   if (ids.length === 0) return []
   const rows = await database.selectIn(runTable, 'id', [...ids].sort(), { lock: true })

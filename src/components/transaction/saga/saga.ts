@@ -35,7 +35,6 @@ import { checkBranch, checkFunction, checkKeys, type RunDefinition, type RunFini
 import { ParkRun, type RunError, runError, type RunState } from '../orchestrator/journal.ts'
 import { settleAllOrThrow, type CallContext, type CallResult, recordFailure, type OwnedRun } from '../orchestrator/owned-run.ts'
 
-/** The context that is passed to a saga step. */
 export interface StepContext<Input, Results> extends CallContext {
   readonly input: Input
   /** The results of the earlier steps, by step name. */
@@ -43,7 +42,7 @@ export interface StepContext<Input, Results> extends CallContext {
 }
 
 export interface UndoContext<Input, Results, Result> extends StepContext<Input, Results> {
-  /** The value that `do` returned. Undefined if the response of `do` was lost, in which case the step may or may not have taken effect. */
+  /** The value that `do` returned. Undefined if the response was lost, so that the step may or may not have taken effect. */
   readonly result: Result | undefined
 }
 
@@ -86,10 +85,7 @@ export interface SagaSteps<Input, Results> {
   ): SagaSteps<Input, Flat<Results & Added>>
 }
 
-/**
- * The saga builder that is returned after a final step, which is a step that cannot be undone. Only final steps may
- * follow, because the saga can no longer be undone.
- */
+/** The builder after a final step. Only final steps may follow, because the saga can no longer be undone. */
 export interface FinalSagaSteps<Input, Results> {
   step<const Name extends string, Result>(
     name: Name,
@@ -147,10 +143,7 @@ export function defineSaga<const Name extends string, Input, Results>(
   })
 }
 
-/**
- * Implements `SagaSteps`, `FinalSagaSteps` and `StepGroup` in one class, because they differ only in their types. It
- * also checks the placement of final steps at run time.
- */
+/** Implements `SagaSteps`, `FinalSagaSteps` and `StepGroup`, which differ only in their types. */
 class StepsBuilder {
   readonly stages: readonly Stage[]
   readonly #owner: string
@@ -215,7 +208,7 @@ async function drive(run: OwnedRun, stages: readonly Stage[]): Promise<RunFinish
   return { status: 'undone', error: run.state.error }
 }
 
-/** Runs the steps in order. Returns true if all steps succeeded, or false if a step failed and the saga must be undone. */
+/** Returns false if a step failed and the saga must be undone. */
 async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<boolean> {
   const { state } = run
   for (const [index, stage] of stages.entries()) {
@@ -235,8 +228,7 @@ async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<bool
         })
         if (end.kind === 'done') return
         failures.push(end)
-        // Record the step's failure immediately, because this process may stop executing the saga before the other steps that run
-        // in parallel have finished.
+        // Record the failure immediately, because this process may abandon the run before the parallel steps have finished.
         if (end.certain && stage.length > 1) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The step '${step.name}' in the same group failed.`))
       }),
@@ -251,7 +243,6 @@ async function runForward(run: OwnedRun, stages: readonly Stage[]): Promise<bool
   return true
 }
 
-/** Returns true if a final saga step (one that cannot be undone) has taken effect, or may have taken effect. */
 function mayHaveRunFinalStep(
   state: RunState,
   stages: readonly Stage[],
@@ -295,7 +286,7 @@ function resultsOf(state: RunState, stages: readonly Stage[]): Record<string, un
   return Object.freeze(results)
 }
 
-/** Parks the run if its journal contains a step that is missing from the saga's definition, because that step could not be undone. */
+/** Parks the run if its journal contains a step that the definition lacks, because that step could not be undone. */
 function checkDefinitionMatchesJournal(run: OwnedRun, stages: readonly Stage[]): void {
   const names = new Set(stages.flat().map(({ name }) => name))
   const missing = run.state.called.find(({ branch }) => !names.has(branch))

@@ -149,9 +149,8 @@ async function drive(run: OwnedRun, participants: readonly CheckedParticipant[],
 }
 
 /**
- * Calls `try` on all participants, and then buffers the decision (confirm or cancel) for writing to the run's journal.
- * Every call of `confirm` or `cancel` is written to the journal before it is made, and after the decision. So the
- * decision is durable before any such call.
+ * Only buffers the decision. It is still durable before any `confirm` or `cancel`, because each of these calls is first
+ * written to the journal, after the decision.
  */
 async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[], deadlineMs: number): Promise<void> {
   const stop = new AbortController()
@@ -172,8 +171,7 @@ async function tryAll(run: OwnedRun, participants: readonly CheckedParticipant[]
         })
         if (end.kind === 'done') return
         failures.push(end)
-        // Record the failure immediately, because this process may abandon the TCC transaction before the calls to the other
-        // participants finish.
+        // Record the failure immediately, because this process may abandon the run before the other calls finish.
         if (end.certain) recordFailure(run, end)
         stop.abort(new HeadraceError('saga-failed', `The try of another participant, '${name}', failed.`))
       }),

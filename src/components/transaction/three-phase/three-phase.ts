@@ -131,8 +131,7 @@ async function drive(run: OwnedRun, participants: readonly CheckedParticipant[],
   }
   const preCommitFailures = await callAll(run, participants, 'preCommit')
   const preCommitted = participants.filter(({ name }) => preCommitFailures.every(({ branch }) => branch !== name))
-  // A participant whose pre-commit failed is considered stopped, and must not block the other participants. It is notified later,
-  // when the parked run is redriven.
+  // A participant whose pre-commit failed is considered stopped. It is notified when the parked run is redriven.
   const commitFailures = await callAll(run, preCommitted, 'doCommit')
   parkOnFailure([...commitFailures, ...preCommitFailures])
   return { status: 'completed', error: null }
@@ -170,7 +169,7 @@ async function vote(run: OwnedRun, participants: readonly CheckedParticipant[], 
   run.note({ kind: 'decided', decision: 'back', error })
 }
 
-/** Calls the given participants concurrently. Returns the errors of the calls that did not succeed within their retry limits. */
+/** The calls are concurrent. Returns the errors of those that did not succeed within their retry limits. */
 async function callAll(run: OwnedRun, participants: readonly CheckedParticipant[], call: Call): Promise<RunError[]> {
   const ends = await settleAllOrThrow(participants.map((each) => callOne(run, each, call)))
   return ends.flatMap((end) => (end.kind === 'failed' ? [end.error] : []))

@@ -3,7 +3,6 @@ import type { Database, DatabaseHandle } from '../../../databases/contract.ts'
 import type { ParticipantHandle } from '../../../databases/participant-contract.ts'
 import type { Lifetime } from '../../../std/async/lifetime.ts'
 
-/** The temporary replacement for one of the app's databases. */
 export interface TestDatabase {
   /** The handle that the test app uses in place of the app's own handle. */
   readonly handle: DatabaseHandle

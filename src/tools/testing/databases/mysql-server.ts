@@ -14,7 +14,7 @@ import { databaseUrl } from './scratch-databases.ts'
 const label = 'servers.mysql'
 const connectTimeoutMs = 10_000
 const statementTimeoutMs = 60_000
-/** How long a drop waits for killed sessions to end, and then for each lock, in seconds. */
+/** How long a drop waits for killed sessions to end, and then for each lock. */
 const dropWaitS = 10
 const sessionsPollMs = 10
 
@@ -69,10 +69,7 @@ export function mysqlServer(serverUrl: string): ScratchServer {
   }
 }
 
-/**
- * Kills the sessions that use the database, and waits until they have ended. MariaDB would lose a prepared branch that
- * is rolled back while its session is still disconnecting.
- */
+/** Waits for the sessions to end. MariaDB would lose a branch that is rolled back while its session is disconnecting. */
 async function killSessions(query: Query, database: string): Promise<void> {
   const deadline = performance.now() + dropWaitS * 1_000
   while (performance.now() < deadline) {
@@ -83,10 +80,7 @@ async function killSessions(query: Query, database: string): Promise<void> {
   }
 }
 
-/**
- * Rolls back Headrace's prepared branches in the database. XA RECOVER lists the branches of the whole server without
- * their databases, so the branches are found by their uncommitted markers instead.
- */
+/** XA RECOVER lists the branches of the whole server without their databases, so their uncommitted markers identify them. */
 async function rollBackPrepared(query: Query, database: string): Promise<void> {
   const readMarkers = async (isolation: string): Promise<readonly Row[]> => {
     await query(`set session transaction isolation level ${isolation}`)

@@ -2,7 +2,6 @@
 import type { MethodCall } from '../../../databases/sql/method-call.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
-/** Throws 'statement-refused' if the call belongs to an ORM's `transaction()`. */
 export function refuseOrmTransaction(call: MethodCall<unknown>): void {
   if (call.method === 'sql' && call.orm?.savepoint !== undefined)
     throw new HeadraceError(

@@ -9,12 +9,12 @@ import type { ScratchServer } from './contract.ts'
 
 const prefix = 'headrace_test_'
 const namePattern = new RegExp(`^${prefix}(\\d{10})_[0-9a-f]{16}$`)
-/** A scratch database of this age no longer belongs to a running test, in seconds. */
+/** A scratch database of this age no longer belongs to a running test. */
 const abandonedAfterS = 24 * 3_600
-/** The maximum number of abandoned databases that are dropped per new database, so that no single test is delayed for long. */
+/** The limit keeps a single test from being delayed for long. */
 const abandonedPerCallMax = 2
 
-/** Returns an unused name for a scratch database. Drops some abandoned scratch databases first. */
+/** Drops some abandoned scratch databases first. */
 export async function nextScratchName(server: ScratchServer): Promise<string> {
   const { nowS, names } = await server.list(prefix)
   const abandoned = names.filter((name) => nowS - Number(namePattern.exec(name)?.[1] ?? nowS) > abandonedAfterS)

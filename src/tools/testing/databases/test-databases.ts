@@ -21,7 +21,6 @@ import { nextScratchName } from './scratch-databases.ts'
 import { onServer } from './server-database.ts'
 import { inSqliteFile } from './sqlite-file.ts'
 
-/** The options of `createTestApp` that concern databases. */
 interface Options {
   readonly servers?: Readonly<Record<string, string | undefined>> | undefined
   readonly migrate?: ((url: string, name: string) => unknown) | undefined
@@ -57,7 +56,7 @@ export class TestDatabases {
     }
   }
 
-  /** Deletes all data. If one scratch database cannot be dropped, still drops the other databases, and then throws. */
+  /** If one scratch database cannot be dropped, still drops the other databases, and then throws. */
   async drop(): Promise<void> {
     const closed = await Promise.allSettled([...this.byName.values()].flat().map(async (database) => database.close()))
     const dropped = await Promise.allSettled(this.#drops.map((drop) => drop()))

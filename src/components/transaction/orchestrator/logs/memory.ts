@@ -20,10 +20,7 @@ import {
 
 export type SagaLogCall = Exclude<keyof SagaLog, 'engine' | 'location' | 'close'>
 
-/**
- * A simulated failure of a call. With `lost-before`, the call has no effect. With `lost-after`, the call takes effect
- * but its response is lost.
- */
+/** With `lost-before`, a call has no effect. With `lost-after`, the call takes effect but its response is lost. */
 export type SagaLogFault = 'lost-before' | 'lost-after'
 
 export interface MemorySagaLogOptions {
@@ -44,7 +41,7 @@ export class MemorySagaStore {
 
 export interface MemorySagaLog extends SagaLog {
   readonly store: MemorySagaStore
-  /** Simulates a crash of this client's process. After the crash, the client's calls have no effect and fail with 'engine-unavailable'. */
+  /** Simulates a crash of this client's process. Its later calls have no effect, and fail with 'engine-unavailable'. */
   kill(): void
 }
 

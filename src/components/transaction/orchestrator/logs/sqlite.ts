@@ -40,7 +40,6 @@ export interface SqliteSagaLogOptions {
 }
 
 const cacheKiB = 8 * 1024
-/** The maximum number of calls that are committed in one transaction. */
 const groupCallsMax = 256
 
 /**
@@ -105,8 +104,7 @@ class SqliteLog implements SagaLog {
     this.#path = file
     this.location = fileLocation(file)
     this.#callsMax = callsMax
-    // Closing the saga log must not close the SQLite writer immediately, because calls that were already accepted must still be
-    // written after close() is called.
+    // The writer outlives `close()`, because the calls that were already accepted must still be written.
     this.#file = new SqliteWriter('sagas', file, { synchronous: 'full', cacheKiB, setUp: stepsSetUp(sagaTables.sqlite, file) })
     this.#groupCommit = new GroupCommit(this.#file, { groupCallsMax, timeoutMs })
     this.#sql = this.#file.prepare(statements)
