@@ -8,11 +8,11 @@
  *
  * A lookup reads one bucket and one hash slot, regardless of the size of the index:
  * - 10 bits of the fingerprint select one of 1,024 shards. Small shards keep each rebuild short.
- * - The shard stores the other 30 bits (the *remainder*) and the place in about 5 bytes (see id-fingerprint-shard.ts).
+ * - The shard stores the other 30 bits (the *remainder*) and the place in about 5 bytes (see fingerprint-shard.ts).
  */
 import { crc32 } from 'node:zlib'
 import { hash53 } from '../std/hash.ts'
-import { FingerprintShard, remainderBits } from './id-fingerprint-shard.ts'
+import { FingerprintShard, remainderBits } from './fingerprint-shard.ts'
 
 /** The exclusive upper bound of a fingerprint (a short hash of a command id). Fingerprints are non-negative integers. */
 export const fingerprintEnd = 2 ** 40

@@ -56,7 +56,7 @@ export const crashFaults = {
   'the epoch is not checked': [
     ['home/sqlite/last-batch-marker.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0'],
   ],
-  'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
+  'home commits without fsync': [['home/sqlite/app-file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
   // Bugs for databases on servers, used by test/crash/servers-planted.long.test.ts and test/cluster/planted.long.test.ts.
   'a branch is prepared without its marker': [

@@ -136,7 +136,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a commit to the home database does not wait for fsync.
-  'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
+  'sync@two-files': [['home/sqlite/app-file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
   // Bug: home stores no redo records for the changes that a batch makes to the other SQLite file.
   'redo@two-files': [['home/sqlite/commit-runner.js', 'for (const each of redo)', 'for (const each of [])']],
   // Bug: the owner does not check for duplicate command ids before it applies a batch.
@@ -169,7 +169,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a new owner does not hide the outcomes of the batches that it has inherited.
   'shown@home-and-server': [['owner/inherited-batches.js', 'callers.hide(outcome);', ';']],
   // Bug: a new owner does not report that home has lost batches that another server has.
-  'loss-report@home-and-server': [['home/servers/lost-batch-detector.js', 'await this.#reportHomeLoss();', '']],
+  'loss-report@home-and-server': [['home/servers/server-loss-detector.js', 'await this.#reportHomeLoss();', '']],
   // Bug: a standby that reaches a database does not replace an owner that cannot reach it.
   'patience/route@home-and-server': [['cluster/database-reachability.js', 'return isDue;', 'return false;']],
   // Bug: the follow-ups of a command that was rolled back are sent nevertheless.

@@ -19,7 +19,7 @@ import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { grpcStatus } from '../grpc.ts'
 import { tlsFailure } from '../tls.ts'
-import { GrpcConnection } from './grpc.ts'
+import { GrpcConnection } from './grpc-connection.ts'
 import { type Address, formatAddress } from '../../std/net/address.ts'
 import type { RocketmqUrl } from './url.ts'
 

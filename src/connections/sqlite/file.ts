@@ -12,10 +12,10 @@ import { hostname } from 'node:os'
 import { resolve } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { warnOfExposedFiles } from '../../std/os/permission-warnings.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { sqliteError } from './errors.ts'
-import { allowLargeRowids } from './large-rowids.ts'
 import { loadSqlite } from './library.ts'
 
 export type Synchronous = 'full' | 'normal'
@@ -172,3 +172,29 @@ export function checkFile(file: unknown): void {
 
 /** Identifies a file among the files of all nodes. The same path on two machines names two files. */
 export const fileLocation = (file: string): string => `${hostname()}:${resolve(file)}`
+
+/**
+ * Makes `run` of the connection's statements return a rowid beyond 2^53, such as a snowflake id, as a bigint. The driver
+ * reports the last rowid as a number, and otherwise throws after the statement has taken effect. So does every later
+ * `run`, even that of a commit.
+ */
+function allowLargeRowids(database: DatabaseSyncInstance): DatabaseSyncInstance {
+  const prepare = database.prepare.bind(database)
+  let resultQuery: ReturnType<typeof prepare> | undefined
+  const safePrepare: typeof prepare = (...args) => {
+    const statement = prepare(...args)
+    const run = statement.run.bind(statement)
+    const safeRun: typeof run = (...parameters) => {
+      try {
+        return run(...parameters)
+      } catch (error) {
+        if (fieldOf(error, 'code') !== 'ERR_OUT_OF_RANGE') throw error
+        resultQuery ??= prepare('select changes() as changes, cast(last_insert_rowid() as text) as rowid')
+        const { changes, rowid } = resultQuery.get() as { changes: number; rowid: string }
+        return { changes, lastInsertRowid: BigInt(rowid) }
+      }
+    }
+    return Object.defineProperty(statement, 'run', { value: safeRun, configurable: true, writable: true })
+  }
+  return Object.defineProperty(database, 'prepare', { value: safePrepare, configurable: true, writable: true })
+}

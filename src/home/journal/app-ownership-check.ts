@@ -11,7 +11,7 @@ import { serversBelongTo } from '../servers/database-ownership.ts'
 import type { HomeOptions } from '../contract.ts'
 import { filesOf, homeFileOf } from '../file-locations.ts'
 import { readHomeSummary, journalsOf } from '../sqlite/read-only-home.ts'
-import { Journal } from './legacy-journal-file.ts'
+import { Journal } from './journal.ts'
 import { warn } from './open.ts'
 
 /**

@@ -1,7 +1,7 @@
 /** Defines what a home implementation receives in order to import the journal of version 0.1.0. The steps are described in import.ts. */
 import type { Decision } from '../../databases/participant-contract.ts'
 import type { HomeOptions } from '../contract.ts'
-import type { Journal } from './legacy-journal-file.ts'
+import type { Journal } from './journal.ts'
 
 export interface JournalImport {
   readonly journal: Journal

@@ -14,7 +14,7 @@ import { type HomeContents, writeHome } from '../move/postgres-writer.ts'
 import { prepareHomeDatabase, refuseOtherHome } from '../postgres/start.ts'
 import { closeWithTimeout, retryWhileUnavailable } from '../servers/recovery.ts'
 import type { JournalImport, ImportTarget } from './import-contract.ts'
-import type { Journal } from './legacy-journal-file.ts'
+import type { Journal } from './journal.ts'
 
 export const importIntoPostgres: ImportTarget = async (journalImport) => {
   const { journal, options } = journalImport

@@ -24,7 +24,7 @@ import { decisionsMax, resolveBranches } from '../move/resolve-branches.ts'
 import { deploymentOf } from '../servers/recovery.ts'
 import type { JournalImport } from './import-contract.ts'
 import { importIntoSqlite } from './import-into-sqlite.ts'
-import type { Journal } from './legacy-journal-file.ts'
+import type { Journal } from './journal.ts'
 import { openLockedJournal, warn } from './open.ts'
 
 /**

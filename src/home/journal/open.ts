@@ -8,7 +8,7 @@ import { lockFile } from '../../connections/sqlite/file-lock.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HomeOptions } from '../contract.ts'
-import { Journal } from './legacy-journal-file.ts'
+import { Journal } from './journal.ts'
 
 /**
  * The maximum time to wait for the lock on the journal (the state file of version 0.1.0), in milliseconds. A killed

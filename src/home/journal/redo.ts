@@ -8,12 +8,12 @@ import { crc32 } from 'node:zlib'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { corruptFileError } from '../sqlite/records/checksum.ts'
-import type { AppFile } from '../sqlite/file.ts'
+import type { AppFile } from '../sqlite/app-file.ts'
 import { journalMarkers, journalTable } from '../sqlite/last-batch-marker.ts'
 import { SecondaryFile } from '../sqlite/redo/secondary-file.ts'
 import type { Redo } from '../sqlite/redo/redo-log.ts'
 import { fsyncPath } from '../sqlite/backup/atomic-replace.ts'
-import type { Journal } from './legacy-journal-file.ts'
+import type { Journal } from './journal.ts'
 
 /**
  * Applies the missing redo from the journal (the state file of version 0.1.0) to each SQLite file. Writes nothing

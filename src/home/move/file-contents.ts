@@ -1,7 +1,7 @@
 /** Reads the contents of a home in a SQLite file, in pages of a bounded size. Every row's checksum is verified. */
 import type { Decision } from '../../databases/participant-contract.ts'
 import type { StoredOutcome } from '../contract.ts'
-import type { AppFile } from '../sqlite/file.ts'
+import type { AppFile } from '../sqlite/app-file.ts'
 import type { FileMarker } from '../sqlite/last-batch-marker.ts'
 import { corruptFileError } from '../sqlite/records/checksum.ts'
 import { type OutcomeRow, outcomesIn } from '../sqlite/records/outcomes.ts'

@@ -4,7 +4,7 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import type { HomeOptions } from '../contract.ts'
 import { otherServersOf } from '../file-locations.ts'
-import { protectNotedMarkers, ServerLossDetector } from '../servers/lost-batch-detector.ts'
+import { protectNotedMarkers, ServerLossDetector } from '../servers/server-loss-detector.ts'
 import { deploymentOf } from '../servers/recovery.ts'
 import { takeOverServers } from '../servers/with-servers.ts'
 

@@ -7,7 +7,7 @@ import { describe, expect, it, onTestFinished } from 'vitest'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { commitOf, deadLetterOf, entryOf, recordOf } from '../../../test/support/home/harness.ts'
-import { CommitChanges } from './commit-statement-collector.ts'
+import { CommitChanges } from './commit-changes.ts'
 import { opened, store } from '../../../test/support/home/postgres/homes.ts'
 import * as sql from './statements.ts'
 

@@ -5,7 +5,7 @@
  */
 import type { Decision, DecisionLog, Participant } from '../../databases/participant-contract.ts'
 import { decisionPart } from '../../databases/postgres/system-tables/statements.ts'
-import type { CommitChanges } from './commit-statement-collector.ts'
+import type { CommitChanges } from './commit-changes.ts'
 import { deleteDecisions } from './statements.ts'
 
 /** Runs a fenced commit. Nothing else writes to home while `build` runs. */

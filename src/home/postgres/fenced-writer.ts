@@ -23,7 +23,7 @@ import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { isResponsive } from '../batch-failures.ts'
-import type { CommitChanges, Counts } from './commit-statement-collector.ts'
+import type { CommitChanges, Counts } from './commit-changes.ts'
 import * as sql from './statements.ts'
 
 /**

@@ -7,7 +7,7 @@
  * locator.
  */
 import { crc32 } from 'node:zlib'
-import { unescapedJson } from '../../connections/postgres/encoding.ts'
+import { unescapedJson } from '../../connections/postgres/server-encoding.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
 import { idPageTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'

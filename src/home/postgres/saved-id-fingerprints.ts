@@ -18,7 +18,7 @@
  */
 import { pause } from '../../std/async/backoff.ts'
 import { shardCount } from '../fingerprint-index.ts'
-import type { WriteRotation } from './commit-statement-collector.ts'
+import type { WriteRotation } from './commit-changes.ts'
 import * as sql from './outcome-statements.ts'
 import type { PostgresOutcomes, Segment } from './outcomes.ts'
 import { type LocatorSource, retryUntilClosed } from './id-fingerprint-loader.ts'

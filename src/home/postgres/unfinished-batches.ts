@@ -13,7 +13,7 @@
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { BatchRecord, InheritedBatch } from '../contract.ts'
 import type { Decision } from '../../databases/participant-contract.ts'
-import type { CommitChanges } from './commit-statement-collector.ts'
+import type { CommitChanges } from './commit-changes.ts'
 import { boundedKeys, insertInvalidations, saveUnfinishedBatches, type UnfinishedBatch } from './statements.ts'
 
 export class UnfinishedBatches {

@@ -23,7 +23,7 @@ import * as sql from '../postgres/statements.ts'
 import { initialRotation, parseRotation } from '../postgres/table-rotation.ts'
 import { deploymentOf } from '../servers/recovery.ts'
 import type { ResizeTarget } from './contract.ts'
-import { type MovedCounts, type NewHome, type OldHome, RowCopier, refusal } from './copy-rows.ts'
+import { type MovedCounts, type NewHome, type OldHome, RowCopier, refusal } from './row-copier.ts'
 
 /** The timeout for a statement on one page of rows, and for the wait for a home's row, in milliseconds. */
 const statementTimeoutMs = 60_000

@@ -30,7 +30,7 @@ import {
 import { readSealedHomes } from '../postgres/sealed-outcomes.ts'
 import * as sql from '../postgres/statements.ts'
 import type { ResizeTarget } from './contract.ts'
-import { type MovedCounts, refusal } from './copy-rows.ts'
+import { type MovedCounts, refusal } from './row-copier.ts'
 import { whileHeld } from './hold.ts'
 import { allowsPartitions, countWaitingEvents, type Resize, replaceHomes, schemasOf } from './replace-homes.ts'
 

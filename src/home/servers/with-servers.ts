@@ -6,7 +6,7 @@
  *   (takeover.ts). Otherwise a handler would read stale data.
  * - An unavailable database blocks no batch, because `begin` fails immediately (server-monitor.ts). It does not keep a
  *   shared home from getting a new owner either.
- * - If a database loses committed batches, the loss is logged (lost-batch-detector.ts).
+ * - If a database loses committed batches, the loss is logged (server-loss-detector.ts).
  */
 import type { InternalPartitionEpoch, PartitionEpoch, Participant, ParticipantHandle } from '../../databases/participant-contract.ts'
 import { detach } from '../../std/async/detach.ts'
@@ -20,7 +20,7 @@ import type { CommitReceipt } from '../../components/transaction/global-transact
 import { homeClosedError, rowWaitMs, tagUnavailable, timeoutAsUnavailable, unavailableRetryMs } from '../batch-failures.ts'
 import type { Batch, DecidingHome, Home, HomeOptions } from '../contract.ts'
 import { unfinishedBatchSource } from './inspect.ts'
-import { ServerLossDetector } from './lost-batch-detector.ts'
+import { ServerLossDetector } from './server-loss-detector.ts'
 import { deploymentOf } from './recovery.ts'
 import { ServerMonitor } from './server-monitor.ts'
 import { isOutdated, type PendingTakeovers, type ServerTakeover, takeOverAll, takeOverInBackground, takeoverOf } from './takeover.ts'

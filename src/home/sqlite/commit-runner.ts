@@ -27,7 +27,7 @@ import type { BatchDecisions, BatchRecord, Committed, DecidingBatch, KnownId } f
 import { homeClosedError } from '../batch-failures.ts'
 import { createLastWriteTable } from './last-write.ts'
 import { SqliteBatch } from './batch.ts'
-import { type AppFile, isDiskFull, internalSqlError } from './file.ts'
+import { type AppFile, isDiskFull, internalSqlError } from './app-file.ts'
 import { type FileMarker, updateMarker } from './last-batch-marker.ts'
 import type { Records } from './records/records.ts'
 import type { SecondaryFile } from './redo/secondary-file.ts'
@@ -52,7 +52,7 @@ export interface HomeFiles {
   readonly release: () => void
 }
 
-export class Commits {
+export class CommitRunner {
   readonly #file: AppFile
   readonly #secondaries: SecondaryFiles
   readonly #records: Records

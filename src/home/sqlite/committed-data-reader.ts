@@ -8,7 +8,7 @@ import { withPackedRows } from '../../databases/sqlite/database-handles.ts'
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { FileOptions } from './integrity-check.ts'
-import { retryWhileLocked } from './file.ts'
+import { retryWhileLocked } from './app-file.ts'
 
 const cacheKiB = 64 * 1024
 /** The maximum number of connections for snapshots. They are opened when they are needed, and then kept. */

@@ -4,7 +4,7 @@
  */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { allOf, changesOf, commitOf, deadLetterOf, entryOf, everything, firstPage, followUpOf } from '../../../test/support/home/harness.ts'
-import { AppFile } from './file.ts'
+import { AppFile } from './app-file.ts'
 import { newFolder, openOn, tamper } from '../../../test/support/home/sqlite/homes.ts'
 
 /** Returns the query plans of the statements that a call runs. Fails if a plan scans one of home's tables, or sorts rows. */

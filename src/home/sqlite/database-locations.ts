@@ -8,7 +8,7 @@ import { DecisionTable } from '../../databases/sqlite/system-tables/decision-tab
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 import { noteOf } from '../servers/recovery.ts'
 import type { FileOptions } from './integrity-check.ts'
-import type { AppFile } from './file.ts'
+import type { AppFile } from './app-file.ts'
 
 export interface DatabaseLocation {
   readonly name: string

@@ -1,7 +1,7 @@
 /** The decision log in a SQLite file, for a process that holds the file's lock but does not run the app. */
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { DecisionTable } from '../../databases/sqlite/system-tables/decision-table.ts'
-import type { AppFile } from './file.ts'
+import type { AppFile } from './app-file.ts'
 
 /** Writes need the file to be open for writing. They are synchronous, so that the concurrent calls of recovery cannot interleave. */
 export function decisionLogOf(name: string, file: AppFile, tableName?: string): DecisionLog {

@@ -1,7 +1,7 @@
 /** Measures the disk space that home uses and has left. A SQLite file never shrinks, but it reuses its free pages before it grows. */
 import { diskUsage } from '../../std/os/machine.ts'
 import type { HomeSpace } from '../contract.ts'
-import type { AppFile } from './file.ts'
+import type { AppFile } from './app-file.ts'
 
 const pages = `select (page_count - freelist_count) * page_size as held, freelist_count * page_size as reusable
   from pragma_page_count, pragma_freelist_count, pragma_page_size`

@@ -22,7 +22,7 @@ import type {
 } from '../contract.ts'
 import { zeroIfClosed } from '../batch-failures.ts'
 import type { FollowUpChanges, FollowUpStore } from '../follow-up-contract.ts'
-import { Commits, type HomeFiles } from './commit-runner.ts'
+import { CommitRunner, type HomeFiles } from './commit-runner.ts'
 import type { FileMarker } from './last-batch-marker.ts'
 import { historyReads } from './records/history.ts'
 import { batchSizeIn, triedBatch } from '../stored-commands.ts'
@@ -49,7 +49,7 @@ export class SqliteHome implements DecidingHome {
   readonly followUps: FollowUpStore
   readonly history: HistoryStore
   readonly space: () => HomeSpace | null
-  readonly #commits: Commits
+  readonly #runner: CommitRunner
   readonly #records: Records
   readonly #retentionMs: number
 
@@ -65,9 +65,9 @@ export class SqliteHome implements DecidingHome {
     this.epoch = epoch
     this.decisions = this.#decisionLog(records, logName)
     this.followUps = this.#followUpStore(records)
-    this.history = historyReads(file, records, (action) => this.#commits.read(action))
+    this.history = historyReads(file, records, (action) => this.#runner.read(action))
     this.space = () => spaceOf(file)
-    this.#commits = new Commits(state)
+    this.#runner = new CommitRunner(state)
     this.#records = records
     this.#retentionMs = outcomeRetentionMs
   }
@@ -75,115 +75,115 @@ export class SqliteHome implements DecidingHome {
   async append(entries: readonly Entry[], followUps?: FollowUpChanges): Promise<KnownId[]> {
     // The last command in `entries` does not always have the highest position. When a caller asks for its command to be
     // persisted, that command may be appended after newer commands.
-    const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), this.#commits.position)
+    const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), this.#runner.position)
     const append = (): KnownId[] => {
       const known = this.#records.append(entries)
       if (followUps !== undefined) this.#records.followUps.change(followUps)
       crashPoint('append.before-commit')
       return known
     }
-    const known = await this.#commits.write(append, { position })
+    const known = await this.#runner.write(append, { position })
     crashPoint('append.after-commit')
     return known
   }
 
   async read(options: Parameters<DecidingHome['read']>[0]): Promise<Entry[]> {
-    return this.#commits.read(() => this.#records.commands.read(options))
+    return this.#runner.read(() => this.#records.commands.read(options))
   }
 
   async parked(options: Parameters<DecidingHome['parked']>[0]): Promise<Entry[]> {
-    return this.#commits.read(() => this.#records.commands.readParked(options))
+    return this.#runner.read(() => this.#records.commands.readParked(options))
   }
 
   suspect(positions: readonly number[], batchSize?: number): Promise<void> {
-    return this.#commits.write(() => this.#records.suspect(positions), triedBatch(batchSize))
+    return this.#runner.write(() => this.#records.suspect(positions), triedBatch(batchSize))
   }
 
   recordAttempt(position: number): Promise<void> {
-    return this.#commits.write(() => this.#records.adjustAttempts(position, 1, 0), { tried: position })
+    return this.#runner.write(() => this.#records.adjustAttempts(position, 1, 0), { tried: position })
   }
 
   recordKill(position: number): Promise<void> {
-    return this.#commits.write(() => this.#records.adjustAttempts(position, -1, 1), { tried: null })
+    return this.#runner.write(() => this.#records.adjustAttempts(position, -1, 1), { tried: null })
   }
 
   begin(databases: readonly string[], ids: readonly string[]): Promise<DecidingBatch> {
-    return this.#commits.begin(databases, ids)
+    return this.#runner.begin(databases, ids)
   }
 
   async outcomes(ids: readonly string[]): Promise<Map<string, StoredOutcome>> {
-    return this.#commits.read(() => this.#records.outcomes.find(ids))
+    return this.#runner.read(() => this.#records.outcomes.find(ids))
   }
 
   async waitingAmong(ids: readonly string[]): Promise<Map<string, KnownId>> {
-    const known = this.#commits.read(() => ids.flatMap((id) => this.#records.commands.known(id) ?? []))
+    const known = this.#runner.read(() => ids.flatMap((id) => this.#records.commands.known(id) ?? []))
     return new Map(known.map((each) => [each.id, each]))
   }
 
   async counts(): Promise<HomeCounts> {
-    return this.#commits.read(() => this.#records.counts())
+    return this.#runner.read(() => this.#records.counts())
   }
 
   async positions(): Promise<string | null> {
-    return this.#commits.read(() => this.#records.positions())
+    return this.#runner.read(() => this.#records.positions())
   }
 
   async blockedKeys(): Promise<BlockedKey[]> {
-    return this.#commits.read(() => this.#records.commands.blockedKeys())
+    return this.#runner.read(() => this.#records.commands.blockedKeys())
   }
 
   async deadLetters({ after, limit, bytesMax }: DeadLetterPage): Promise<DeadLetter[]> {
-    return this.#commits.read(() => this.#records.dead.list(after, limit, bytesMax))
+    return this.#runner.read(() => this.#records.dead.list(after, limit, bytesMax))
   }
 
   async deadLetterBytes(positions: readonly number[]): Promise<Map<number, number>> {
-    return this.#commits.read(() => this.#records.dead.bytes(positions))
+    return this.#runner.read(() => this.#records.dead.bytes(positions))
   }
 
   async deadLetter(position: number): Promise<DeadLetter | null> {
-    return this.#commits.read(() => this.#records.dead.find(position))
+    return this.#runner.read(() => this.#records.dead.find(position))
   }
 
   redrive(positions: readonly number[], wanted: (deadLetter: DeadLetter) => boolean = () => true): Promise<RedriveResult[]> {
-    return this.#commits.write(() => {
+    return this.#runner.write(() => {
       const deadLetters = [...new Set(positions)].sort((a, b) => a - b).flatMap((position) => this.#records.dead.find(position) ?? [])
       return this.#records.redrive(deadLetters.filter(wanted))
     })
   }
 
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null> {
-    return this.#commits.write(() => {
+    return this.#runner.write(() => {
       const deadLetter = this.#records.dead.find(position)
       return deadLetter === null ? null : { key: deadLetter.key, blocked: this.#records.drop(deadLetter) }
     })
   }
 
   async events(limit: number, after = 0): Promise<QueuedEvent[]> {
-    return this.#commits.read(() => this.#records.events.list(limit, after))
+    return this.#runner.read(() => this.#records.events.list(limit, after))
   }
 
   async skipEvents(topics: readonly string[], after: number, spanMax: number): Promise<number> {
-    return this.#commits.read(() => this.#records.events.skip(topics, after, spanMax))
+    return this.#runner.read(() => this.#records.events.skip(topics, after, spanMax))
   }
 
   deleteEvents(numbers: readonly number[]): Promise<void> {
-    return this.#commits.write(() => this.#records.events.delete(numbers))
+    return this.#runner.write(() => this.#records.events.delete(numbers))
   }
 
   markEvents(events: readonly QueuedEvent[]): Promise<number> {
-    return this.#commits.write(() => this.#records.events.mark(events))
+    return this.#runner.write(() => this.#records.events.mark(events))
   }
 
   async deadEvents({ after, limit }: { readonly after: number; readonly limit: number }): Promise<DeadItem[]> {
-    return this.#commits.read(() => this.#records.events.listDead(after, limit))
+    return this.#runner.read(() => this.#records.events.listDead(after, limit))
   }
 
   dropEvent(n: number): Promise<boolean> {
-    return this.#commits.write(() => this.#records.events.drop(n))
+    return this.#runner.write(() => this.#records.events.drop(n))
   }
 
   probe(): Promise<void> {
-    return this.#commits.write(() => undefined)
+    return this.#runner.write(() => undefined)
   }
 
   prune(): Promise<number> {
@@ -193,18 +193,18 @@ export class SqliteHome implements DecidingHome {
   async #prune(): Promise<number> {
     // Compute the expiry cutoff once, now. Each deletion may have to wait a long time for a batch to finish, and the caller has
     // only allowed deleting the outcomes that have expired by now.
-    const dueMs = this.#commits.openMs - this.#retentionMs
-    for (const file of this.#commits.files) this.#commits.read(() => file.assertNotReplaced())
+    const dueMs = this.#runner.openMs - this.#retentionMs
+    for (const file of this.#runner.files) this.#runner.read(() => file.assertNotReplaced())
     const { pages } = this.#records.outcomes
     pages.compact()
-    if (pages.isTailOverdue(this.#commits.openMs, this.#retentionMs)) await this.#commits.write(() => pages.flushTail())
+    if (pages.isTailOverdue(this.#runner.openMs, this.#retentionMs)) await this.#runner.write(() => pages.flushTail())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
     // Continue until some outcomes are deleted, because returning 0 tells the caller that nothing has expired. One database row
     // holds several outcomes. The outcomes of dead letters must be kept, so they are copied to new rows, which a later call
     // handles. Deleting a row that holds only such outcomes therefore removes no outcome.
-    while ((this.#commits.read(due)?.last ?? Infinity) <= end) {
-      const dropped = await this.#commits.write(() => this.#records.dropSome(due(), this.#commits.openMs))
+    while ((this.#runner.read(due)?.last ?? Infinity) <= end) {
+      const dropped = await this.#runner.write(() => this.#records.dropSome(due(), this.#runner.openMs))
       if (dropped > 0) return dropped
       await new Promise(setImmediate)
     }
@@ -212,32 +212,32 @@ export class SqliteHome implements DecidingHome {
   }
 
   close(): Promise<void> {
-    return this.#commits.close()
+    return this.#runner.close()
   }
 
   #followUpStore({ followUps }: Records): FollowUpStore {
     return {
       count: () => followUps.size,
-      summary: async () => this.#commits.read(() => followUps.summary()),
-      due: async (page) => this.#commits.read(() => followUps.due(page)),
-      countDue: async (page) => this.#commits.read(() => followUps.countDue(page)),
-      list: async (filter) => this.#commits.read(() => followUps.list(filter)),
-      rangeEnd: async (after) => this.#commits.read(() => followUps.rangeEnd(after)),
+      summary: async () => this.#runner.read(() => followUps.summary()),
+      due: async (page) => this.#runner.read(() => followUps.due(page)),
+      countDue: async (page) => this.#runner.read(() => followUps.countDue(page)),
+      list: async (filter) => this.#runner.read(() => followUps.list(filter)),
+      rangeEnd: async (after) => this.#runner.read(() => followUps.rangeEnd(after)),
       change: (changes, position) =>
-        this.#commits.write(() => followUps.change(changes), { position: Math.max(position, this.#commits.position) }),
+        this.#runner.write(() => followUps.change(changes), { position: Math.max(position, this.#runner.position) }),
     }
   }
 
   #decisionLog({ decisions }: Records, name: string): DecisionLog {
     return {
       name,
-      decision: async (gid) => this.#commits.read(() => decisions.find(gid)),
+      decision: async (gid) => this.#runner.read(() => decisions.find(gid)),
       decideAbort: (gid, participants) =>
-        this.#commits.write(
+        this.#runner.write(
           () => decisions.find(gid) ?? this.#records.decide({ gid, verdict: 'abort', participants, decidedAt: Date.now() }),
         ),
-      decisions: async (prefix, limit) => this.#commits.read(() => decisions.list(prefix, limit)),
-      forget: (gids) => this.#commits.write(() => decisions.forget(gids)),
+      decisions: async (prefix, limit) => this.#runner.read(() => decisions.list(prefix, limit)),
+      forget: (gids) => this.#runner.write(() => decisions.forget(gids)),
     }
   }
 }

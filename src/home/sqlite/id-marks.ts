@@ -13,7 +13,7 @@ import type { PackedCall } from '../../databases/sqlite/methods/database-methods
 import { type PackedRows, packRows, unpackRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
 import { quotedOrComment } from '../../databases/sqlite/methods/large-numbers.ts'
 import { asciiLowerCase, quoteIdentifier } from '../../std/text/sql-names.ts'
-import type { AppFile } from './file.ts'
+import type { AppFile } from './app-file.ts'
 import { setLastWrite } from './last-write.ts'
 
 /**

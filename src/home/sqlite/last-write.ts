@@ -1,5 +1,5 @@
 /** Sets the results of `last_insert_rowid()` and `changes()`. Only a write can do that, so a temporary table is written. */
-import type { AppFile } from './file.ts'
+import type { AppFile } from './app-file.ts'
 
 /** Call this outside a transaction. Each rollback of a new table would make SQLite read the whole schema again. */
 export function createLastWriteTable(file: AppFile): void {

@@ -12,7 +12,7 @@ import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash
 import { sqlite } from '../../databases/sqlite/database.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'
 import { SqliteBatch } from './batch.ts'
-import { AppFile } from './file.ts'
+import { AppFile } from './app-file.ts'
 import { createLastWriteTable } from './last-write.ts'
 import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn } from '../../../test/support/home/sqlite/homes.ts'
 

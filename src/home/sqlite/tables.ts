@@ -92,7 +92,7 @@ export const homeTables: Tables = {
   name: 'the tables of home',
   steps: [
     { version: 1, sql: markerOfVersion1 + recordsOfVersion1 },
-    // From version 2 on, new pages of command ids store a longer fingerprint (hash) of each id (records/command-id-index-pages.ts).
+    // From version 2 on, new pages of command ids store a longer fingerprint (hash) of each id (records/id-pages.ts).
     { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
     {
       version: 3,

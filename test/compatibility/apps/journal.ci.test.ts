@@ -10,7 +10,7 @@ import { findHomeFiles, localDeadLetters, localOutcome } from '../../../src/tool
 import { homeOptionsOf } from '../../../src/tools/cli/shell/app-home.ts'
 import { openAppHome } from '../../../src/tools/cli/tx/open-home.ts'
 import { lockFile } from '../../../src/connections/sqlite/file-lock.ts'
-import { Journal } from '../../../src/home/journal/legacy-journal-file.ts'
+import { Journal } from '../../../src/home/journal/journal.ts'
 import { newFolder, rowsIn, tamper } from '../../support/home/sqlite/homes.ts'
 import { homesIn } from '../../../src/home/sqlite/read-only-home.ts'
 import { logEvents } from '../../../src/operate/observe/log.ts'

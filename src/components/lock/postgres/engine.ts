@@ -6,7 +6,7 @@
  */
 import { randomBytes } from 'node:crypto'
 import type { Pool } from 'pg'
-import { completeEncoding, encodingOf } from '../../../connections/postgres/encoding.ts'
+import { completeEncoding, encodingOf } from '../../../connections/postgres/server-encoding.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
 import { PostgresListener } from '../../../connections/postgres/listener.ts'
 import { ConnectionPool } from '../../../connections/postgres/pool.ts'

@@ -3,7 +3,7 @@
  * decompress and decode all records at once. A compressed response can hold a hundred thousand records.
  */
 import type { Reader } from '@platformatic/kafka'
-import type { BrokerApi } from '../../../connections/kafka/api.ts'
+import type { BrokerApi } from '../../../connections/kafka/broker-api.ts'
 import type { Session } from '../../../connections/kafka/cluster.ts'
 import { groupBy } from '../../../std/collections/group-by.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'

@@ -10,7 +10,7 @@
  * earlier release abandoned the row after a transient error. Such a row is treated as pending.
  */
 import { randomInt } from 'node:crypto'
-import { asciiEncoding } from '../../../connections/postgres/encoding.ts'
+import { asciiEncoding } from '../../../connections/postgres/server-encoding.ts'
 import { inaccessibleTablesSql } from '../../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../../connections/postgres/schema.ts'
 import type { Database, Row, SqlValue } from '../../../databases/contract.ts'

@@ -1,5 +1,5 @@
 /** Converts messages to rows of the queue tables, and back. */
-import type { ServerEncoding } from '../../../connections/postgres/encoding.ts'
+import type { ServerEncoding } from '../../../connections/postgres/server-encoding.ts'
 import type { Appended, MessageHeaders, NewMessage, QueueMessage } from '../contract.ts'
 import type { QueueRow } from './client.ts'
 

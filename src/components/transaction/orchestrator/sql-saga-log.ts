@@ -10,7 +10,7 @@
  * escapes. An input is stored unchanged, because earlier releases compare its text. If the database refuses an input,
  * only the start of that run fails.
  */
-import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } from '../../../connections/postgres/encoding.ts'
+import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } from '../../../connections/postgres/server-encoding.ts'
 import { inaccessibleTablesSql } from '../../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../../connections/postgres/schema.ts'
 import type { Database } from '../../../databases/contract.ts'

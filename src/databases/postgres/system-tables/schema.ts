@@ -7,10 +7,10 @@
  * the tables may have been moved.
  *
  * The values in these tables are ASCII or JSON. Characters that the database's encoding lacks are escaped before
- * sending (`connections/postgres/encoding.ts`).
+ * sending (`connections/postgres/server-encoding.ts`).
  */
 import type { PostgresConnection } from '../../../connections/postgres/connection.ts'
-import { completeEncoding, encodingOf } from '../../../connections/postgres/encoding.ts'
+import { completeEncoding, encodingOf } from '../../../connections/postgres/server-encoding.ts'
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import {
   hasTables,

@@ -6,7 +6,7 @@ import { crc32 } from 'node:zlib'
 import { hash53 } from '../../../std/hash.ts'
 import type { BlockedKey, Entry, KnownId, ParkedPage } from '../../contract.ts'
 import { corruptFileError, withChecksum, parseChecked } from './checksum.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 import { IdIndex } from './id-index.ts'
 
 interface CommandRow {

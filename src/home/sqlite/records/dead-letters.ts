@@ -1,7 +1,7 @@
 /** Stores dead letters: commands that failed their last attempt, each with the reason. */
 import type { DeadLetter } from '../../contract.ts'
 import { withChecksum, parseChecked } from './checksum.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 
 interface DeadLetterRow {
   readonly position: number

@@ -3,7 +3,7 @@ import type { DeadItem } from '../../../components/queue/outbox/feed-contract.ts
 import type { QueuedEvent, SetAsideEvent, StoredEvent } from '../../contract.ts'
 import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../../dead-events.ts'
 import { withChecksum, parseChecked } from './checksum.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 
 const isDead = isDeadEventSql('event')
 

@@ -14,7 +14,7 @@ import {
   rangeRowsMax,
   type StoredFollowUp,
 } from '../../follow-up-contract.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 import { parseChecked, withChecksum } from './checksum.ts'
 
 interface FollowUpRow {

@@ -9,7 +9,7 @@ import {
   type SearchPage,
 } from '../../history-contract.ts'
 import { chooseEntries, matchesId, parsePlace, summarizeOutcome } from '../../history-search.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 import { type OutcomeRow, outcomesIn } from './outcomes.ts'
 import type { Records } from './records.ts'
 

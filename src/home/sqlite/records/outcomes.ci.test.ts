@@ -6,7 +6,7 @@ import { hash53 } from '../../../std/hash.ts'
 import { commitOf, deadLetterOf, entryOf, fill, outcomeOf, collidingIds } from '../../../../test/support/home/harness.ts'
 import { copyApp } from '../backup/backup.ts'
 import { checkIntegrity } from '../integrity-check.ts'
-import { AppFile } from '../file.ts'
+import { AppFile } from '../app-file.ts'
 import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../../../../test/support/home/sqlite/homes.ts'
 import { Outcomes } from './outcomes.ts'
 

@@ -2,7 +2,7 @@
  * Stores the outcomes of commands, and with them the ids of the commands that have finished.
  *
  * Outcomes are only appended, with up to 32 outcomes of one batch per row. They are found through stored pages that map
- * the hashes of ids to rows (command-id-index-pages.ts). Every row has a checksum, and a row that a page refers to must exist. So an
+ * the hashes of ids to rows (id-pages.ts). Every row has a checksum, and a row that a page refers to must exist. So an
  * id cannot be lost silently, which would let its command be applied twice.
  *
  * Outcomes expire by the total time that home has been open. They are deleted a few rows at a time, oldest first.
@@ -10,8 +10,8 @@
 import type { StoredOutcome } from '../../contract.ts'
 import { createFingerprinter } from '../../fingerprint-index.ts'
 import { corruptFileError, withChecksum, parseChecked } from './checksum.ts'
-import type { AppFile } from '../file.ts'
-import { IdPages } from './command-id-index-pages.ts'
+import type { AppFile } from '../app-file.ts'
+import { IdPages } from './id-pages.ts'
 
 const outcomesPerRow = 32
 /**
@@ -108,7 +108,7 @@ export class Outcomes {
     const deleted = new Set(ids)
     for (const n of this.#rowsOf(ids)) {
       // One table row stores several outcomes. Leave the deleted outcome's id in its row, so that the row's number of entries
-      // still matches the index of command ids (command-id-index-pages.ts).
+      // still matches the index of command ids (id-pages.ts).
       const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
       this.#file.statement('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }

@@ -9,7 +9,7 @@ import type { Database } from '../../../databases/contract.ts'
 import { sqlite } from '../../../databases/sqlite/database.ts'
 import type { Home } from '../../contract.ts'
 import { recordOf } from '../../../../test/support/home/harness.ts'
-import { AppFile } from '../file.ts'
+import { AppFile } from '../app-file.ts'
 import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../../../../test/support/home/sqlite/homes.ts'
 import { NullKeyGuard } from './null-keys.ts'
 

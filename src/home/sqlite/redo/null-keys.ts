@@ -11,7 +11,7 @@
  */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 import { literal, type Prepare, quoted, RowStash, storedTable } from './replay-table-metadata.ts'
 
 interface Note {

@@ -4,7 +4,7 @@
  */
 import { crc32 } from 'node:zlib'
 import { corruptFileError } from '../records/checksum.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 
 export interface Redo {
   readonly batch: number

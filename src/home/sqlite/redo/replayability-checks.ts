@@ -4,7 +4,7 @@
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 import { literal, quoted } from './replay-table-metadata.ts'
 
 /** Throws 'constraint-deferred', 'table-without-key' or 'database-unfit' if a table's changes could not be replayed after a crash. */

@@ -5,7 +5,7 @@
  * Temporary triggers record the rowid of each row that is inserted, or whose key or rowid is updated. At the end of the
  * batch, these rows are collected in one JSONB list of `[rowid, ...key]` per table.
  */
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 import { type Prepare, RowStash, rowidNames, type StoredTable, storedTable } from './replay-table-metadata.ts'
 
 export class RowidRecorder {

@@ -3,16 +3,15 @@
  * changeset, the *redo*, which home stores in the commit that decides the batch. So this file can commit without fsync,
  * and the next start restores anything that a crash has lost.
  *
- * The redo must reproduce every change of a batch. A SQLite session records the rows, and rowids.ts and
- * autoincrement.ts add what a session does not record. Tables (replayability-checks.ts) and rows (null-keys.ts) whose changes
+ * The redo must reproduce every change of a batch. A SQLite session records the rows, but not their rowids (rowids.ts)
+ * or the AUTOINCREMENT counters, so these are added. Tables (replayability-checks.ts) and rows (null-keys.ts) whose changes
  * cannot be recorded are refused.
  */
 import type { Session } from '@photostructure/sqlite'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { insertsIn, readChangeset, withInserts } from './changeset.ts'
-import { type Counters, changedCounters, counterTable, readCounters, restoreCounters } from './autoincrement.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 import { NullKeyGuard } from './null-keys.ts'
 import { updateMarker } from '../last-batch-marker.ts'
 import { dropTemporaryTriggers } from '../temporary-triggers.ts'
@@ -27,6 +26,7 @@ import { type Prepare, quoted } from './replay-table-metadata.ts'
  * Earlier releases skip the table when they replay redo, and do not write it.
  */
 const numbersTable = 'headrace_numbers'
+const counterTable = 'sqlite_sequence'
 
 /**
  * Records which batch was last applied to an old SQLite file, such as a file from the first release. Such a file lacks
@@ -174,4 +174,39 @@ export class SecondaryFile {
     this.#session?.close()
     this.#session = null
   }
+}
+
+/** A row of `sqlite_sequence`. The value is a decimal string, because it may exceed 2^53. The rowid is null if the row was deleted. */
+type Counter = readonly [rowid: number | null, table: string, value: string | null]
+
+type Counters = readonly Counter[]
+
+function readCounters(prepare: Prepare): Counters {
+  const query = `select json_group_array(json_array(rowid, cast(name as text), cast(cast(seq as integer) as text))) as list from ${counterTable}`
+  return JSON.parse((prepare(query).get() as { list: string }).list) as Counters
+}
+
+/** The redo of a batch lists only the counters that the batch changed. */
+function changedCounters(before: Counters, after: Counters): Counters {
+  const gone = new Map(before.map((counter) => [counter[1], counter]))
+  const changed = after.filter(([rowid, table, value]) => {
+    const old = gone.get(table)
+    gone.delete(table)
+    return old?.[0] !== rowid || old[2] !== value
+  })
+  return [...changed, ...[...gone.keys()].map((table): Counter => [null, table, null])]
+}
+
+/**
+ * Writes the AUTOINCREMENT counters that a batch changed. Replaying the batch's rows also advances counters, so all
+ * other counters are reset to their values from `before` the replay.
+ */
+function restoreCounters(prepare: Prepare, before: Counters, changed: Counters): void {
+  const insert = prepare(
+    `insert into ${counterTable} (rowid, name, seq) select iif(?1 in (select rowid from ${counterTable}), null, ?1), ?2, cast(?3 as integer)`,
+  )
+  const tables = new Set(changed.map(([, table]) => table))
+  prepare(`delete from ${counterTable}`).run()
+  for (const [rowid, table, value] of [...changed, ...before.filter(([, table]) => !tables.has(table))])
+    if (rowid !== null) insert.run(rowid, table, value)
 }

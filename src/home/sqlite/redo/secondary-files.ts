@@ -11,7 +11,7 @@
 import { crashPoint } from '../../../std/crash-point.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { tagUnavailable } from '../../batch-failures.ts'
-import { type AppFile, isDiskFull, internalSqlError } from '../file.ts'
+import { type AppFile, isDiskFull, internalSqlError } from '../app-file.ts'
 import type { FileMarker } from '../last-batch-marker.ts'
 import type { SecondaryFile } from './secondary-file.ts'
 import type { Redo, RedoLog } from './redo-log.ts'

@@ -5,7 +5,7 @@ import type { ParticipantHandle } from '../../../databases/participant-contract.
 import { describeRoot, type Root, readRoot, withRoot } from '../../../home/postgres/partition-layout.ts'
 import { readSealedHomes } from '../../../home/postgres/sealed-outcomes.ts'
 import { outcomeCountOf } from '../../../home/postgres/table-rotation.ts'
-import { refusal } from '../../../home/resize/copy-rows.ts'
+import { refusal } from '../../../home/resize/row-copier.ts'
 import { schemasOf } from '../../../home/resize/replace-homes.ts'
 import { planResize, resize } from '../../../home/resize/resize.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'

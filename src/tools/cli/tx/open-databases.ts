@@ -14,7 +14,7 @@
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Participant, ParticipantHandle } from '../../../databases/participant-contract.ts'
-import { protectNotedMarkers } from '../../../home/servers/lost-batch-detector.ts'
+import { protectNotedMarkers } from '../../../home/servers/server-loss-detector.ts'
 import { type Deployment, openDeployment } from '../../../components/transaction/coordinator/deployment-databases.ts'
 import { type Doubt, listDoubts } from '../../../components/transaction/coordinator/in-doubt.ts'
 import { gidPrefix, homeTag, parseGid, registeredHomeTag } from '../../../components/transaction/coordinator/global-transaction-id.ts'

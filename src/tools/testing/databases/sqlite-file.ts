@@ -5,7 +5,7 @@ import type { Database, DatabaseHandle } from '../../../databases/contract.ts'
 import { type SqliteOptions, sqlite } from '../../../databases/sqlite/database.ts'
 import { writeHandle } from '../../../databases/sqlite/database-handles.ts'
 import { DatabaseMethods } from '../../../databases/sqlite/methods/database-methods.ts'
-import { retryWhileLocked } from '../../../home/sqlite/file.ts'
+import { retryWhileLocked } from '../../../home/sqlite/app-file.ts'
 import type { TestDatabase } from './contract.ts'
 import { refuseOrmTransaction } from './orm-transactions.ts'
 

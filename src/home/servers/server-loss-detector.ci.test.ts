@@ -1,6 +1,6 @@
 /**
  * Tests what is logged when a database server other than home loses batches. The server is simulated in memory.
- * lost-batch-detector.long.test.ts tests a real failover.
+ * server-loss-detector.long.test.ts tests a real failover.
  *
  * Each batch leaves a note in home and a commit marker on the server. The owner later replaces the markers with a
  * watermark, a single row that covers all of those batches.
@@ -11,9 +11,9 @@ import { cleanUp, commit, crash, newFolder, openTestHome, RemoteDatabase } from 
 import { useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import type { Exchange } from '../../databases/sql/system-tables.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { BatchNotes, pageMax } from './batch-watermarks.ts'
+import { BatchNotes, pageMax } from './batch-notes.ts'
 import type { DecidingHome, Home } from '../contract.ts'
-import { protectNotedMarkers } from './lost-batch-detector.ts'
+import { protectNotedMarkers } from './server-loss-detector.ts'
 import { deploymentOf } from './recovery.ts'
 import { recordOf } from '../../../test/support/home/harness.ts'
 

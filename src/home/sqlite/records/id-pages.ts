@@ -10,7 +10,7 @@
 import { crc32 } from 'node:zlib'
 import { FingerprintIndex, type BulkLoad } from '../../fingerprint-index.ts'
 import { corruptFileError } from './checksum.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 
 /** Command ids are written to disk as one page once this many have accumulated in memory. */
 const idsPerPage = 4_096

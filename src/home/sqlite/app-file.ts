@@ -17,7 +17,6 @@ import { applyUserSchema, type Schema } from '../../databases/sqlite/user-schema
 import { DatabaseMethods } from '../../databases/sqlite/methods/database-methods.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { CheckedFile, FileOptions } from './integrity-check.ts'
-import { FileIdentity } from './file-identity.ts'
 import { IdWatcher } from './id-watcher.ts'
 import type { FileMarker } from './last-batch-marker.ts'
 
@@ -315,4 +314,40 @@ export function isDiskFull(error: unknown): boolean {
 export function internalSqlError(name: string, error: unknown): HeadraceError {
   const known = sqliteError(name, error)
   return known.code === 'sql-failed' ? new HeadraceError('storage-failed', known.message, { cause: error }) : known
+}
+
+/** The minimum interval between two checks of the file system, in milliseconds. */
+const identityCheckEveryMs = 100
+
+/** Detects that an open SQLite file or its WAL has been deleted or replaced. */
+class FileIdentity {
+  readonly #paths: readonly string[]
+  #known: readonly (string | null)[]
+  #checkedAt = performance.now()
+
+  constructor(path: string) {
+    this.#paths = [path, `${path}-wal`]
+    this.#known = this.#paths.map(identityOf)
+  }
+
+  /**
+   * Returns the path whose file was deleted or replaced. Returns null if no file has changed, or if the last check was
+   * less than `identityCheckEveryMs` ago.
+   */
+  lostPath(): string | null {
+    const now = performance.now()
+    if (now - this.#checkedAt < identityCheckEveryMs) return null
+    this.#checkedAt = now
+    const found = this.#paths.map(identityOf)
+    // Do not report a WAL file as lost if it did not exist at the last check. Its identity (device and inode number) is recorded
+    // once the file appears.
+    const lost = this.#paths.find((_, index) => this.#known[index] !== null && this.#known[index] !== found[index])
+    this.#known = found
+    return lost ?? null
+  }
+}
+
+function identityOf(path: string): string | null {
+  const stats = statSync(path, { throwIfNoEntry: false })
+  return stats === undefined ? null : `${stats.dev}:${stats.ino}`
 }

@@ -3,7 +3,7 @@
  * replica. Also logs that home has lost batches that the server still has.
  *
  * Each batch records itself twice: with a *note* in home, and with a *commit marker* on the server. A *watermark* on
- * the server says that every batch up to a number is present or was reported as lost (batch-watermarks.ts). Only this
+ * the server says that every batch up to a number is present or was reported as lost (batch-notes.ts). Only this
  * file deletes commit markers, and only in exchange for a watermark that covers them. So even if the server reverts to
  * an earlier state, a loss can be detected: a batch with a note is lost if the server has neither its commit marker nor
  * a watermark that covers it. All of these rows are on disk, so any process can compare them at any time.
@@ -20,7 +20,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { gidPrefix, parseGid } from '../../components/transaction/coordinator/global-transaction-id.ts'
-import { BatchNotes, compareBatches, type NotedBatch, pageMax } from './batch-watermarks.ts'
+import { BatchNotes, compareBatches, type NotedBatch, pageMax } from './batch-notes.ts'
 import { reportLostBatches } from '../lost-batch-warning.ts'
 
 /**

@@ -1,5 +1,5 @@
 /**
- * The two kinds of rows that lost-batch-detector.ts uses to compare home with another database server of the app. Like
+ * The two kinds of rows that server-loss-detector.ts uses to compare home with another database server of the app. Like
  * the rows that claim a database for an app, both are stored in the table of decisions, under names that are not
  * transaction ids (gids).
  *

@@ -13,7 +13,7 @@ import { digestOfJson } from '../../std/json/json-digest.ts'
 import type { BlockedKey, DeadLetter, Entry, StoredEvent, StoredOutcome } from '../contract.ts'
 import { corruptFileError } from '../sqlite/records/checksum.ts'
 import { decisionLogOf } from '../sqlite/decision-log.ts'
-import { AppFile } from '../sqlite/file.ts'
+import { AppFile } from '../sqlite/app-file.ts'
 import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 
 /**

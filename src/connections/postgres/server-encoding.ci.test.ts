@@ -17,7 +17,7 @@ import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { createCoordinator } from '../../components/transaction/coordinator/coordinator.ts'
 import { participantSagaLog } from '../../components/transaction/orchestrator/sql-saga-log.ts'
 import { postgresSagaSql } from '../../components/transaction/orchestrator/tables.ts'
-import { ServerEncoding, unescapedJson } from './encoding.ts'
+import { ServerEncoding, unescapedJson } from './server-encoding.ts'
 
 it("encodes any text using only characters of the server's encoding, and decodes it to the same text", async () => {
   const encoding = new ServerEncoding(new Set(['é']))
