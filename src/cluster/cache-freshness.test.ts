@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import type { Queries } from '../owner/queries/query-service.ts'
+import type { QueryService } from '../owner/queries/query-service.ts'
 import { CacheFreshness } from './cache-freshness.ts'
 
 /** Returns a time one minute in the future, so that an ownership confirmation does not expire even on a slow machine. */
@@ -18,7 +18,7 @@ describe('the cached query results of an owner', () => {
         return { seen, keys: null }
       },
     })
-    const queries = { clear: async () => {} } as Queries
+    const queries = { clear: async () => {} } as QueryService
     await freshness.refresh(queries)
     freshness.confirmOwnership(soon(), seen)
     expect(freshness.refresh(queries)).toBeNull()
@@ -44,7 +44,7 @@ describe('the cached query results of an owner', () => {
       invalidatedSince: async (since) => ({ seen: now, keys: since?.server === now.server ? [] : null }),
     })
     let cleared = 0
-    const queries = { clear: async () => void cleared++, invalidate: async () => {} } as unknown as Queries
+    const queries = { clear: async () => void cleared++, invalidate: async () => {} } as unknown as QueryService
     await freshness.refresh(queries)
     now = { ...seen, server: 'two' }
     freshness.confirmOwnership(soon(), now)

@@ -16,7 +16,7 @@
  * may match neither the old server nor the new one.
  */
 import type { ObservedBatch, SharedHome } from '../home/cluster-contract.ts'
-import type { Queries } from '../owner/queries/query-service.ts'
+import type { QueryService } from '../owner/queries/query-service.ts'
 import { type Moment, msSince } from './home-response-age.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
 
@@ -74,13 +74,13 @@ export class CacheFreshness {
    * Returns a promise that resolves when the cache has dropped all results that are stale now. Returns null if the
    * cache is known to have no stale results.
    */
-  refresh(queries: Queries): Promise<void> | null {
+  refresh(queries: QueryService): Promise<void> | null {
     const isSameServer = this.#knownBatch?.server === this.#lastOwnedBatch?.server
     this.#refreshes ??= new Coalescer(() => this.#invalidateStale(queries))
     return this.isOwnershipCertain && isSameServer ? null : this.#refreshes.run()
   }
 
-  async #invalidateStale(queries: Queries): Promise<void> {
+  async #invalidateStale(queries: QueryService): Promise<void> {
     const { seen, keys } = await this.#home.invalidatedSince(this.#knownBatch)
     if (keys === null) await queries.clear()
     else await queries.invalidate(new Set(keys))

@@ -15,9 +15,9 @@ import type { LinkServerOptions } from '../link/server.ts'
 import { checkConnectionLimits } from '../owner/health/connection-limits.ts'
 import { databasesOperation } from '../owner/health/database-probes.ts'
 import { Authenticator } from '../owner/authenticator.ts'
-import { checkSchedules } from '../owner/follow-ups/schedules.ts'
+import { checkSchedules } from '../owner/follow-ups/app-schedules.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
-import { Queries } from '../owner/queries/query-service.ts'
+import { QueryService } from '../owner/queries/query-service.ts'
 import { trackCachedLoads } from '../owner/queries/cached-loads.ts'
 import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
 import { singleFlight } from '../std/async/single-flight.ts'
@@ -158,7 +158,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
       findMissingIndexes,
       hasOtherNodes: options.edges?.mayResend ?? false,
       openHome: wrapOpenHome?.(openHome) ?? openHome,
-      openQueries: async () => new Queries(definition, await openLoader()),
+      openQueries: async () => new QueryService(definition, await openLoader()),
       services: { ...services, ...singleNodeOperations(nodeName, version) },
     })
     options.stopDeadline?.onBegin(() => owner.performs.windDown())
@@ -170,7 +170,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     throw error
   })
   const load: QueryLoader['load'] = (message, timeoutMs) => loader.load({ ...message, silences: home.timeoutCount }, timeoutMs)
-  const queries: Queries = new Queries(definition, { load }, () => freshness.refresh(queries))
+  const queries: QueryService = new QueryService(definition, { load }, () => freshness.refresh(queries))
   link = await NodeLink.open({
     ...ownerOptions,
     definition,

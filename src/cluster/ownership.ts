@@ -22,7 +22,7 @@ import { type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { commandTopic } from '../components/log/contract.ts'
 import { closeEngines } from '../owner/command-queue/open.ts'
 import { describeOwnedApp, type Owner } from '../owner/owner.ts'
-import type { Queries } from '../owner/queries/query-service.ts'
+import type { QueryService } from '../owner/queries/query-service.ts'
 import { detach } from '../std/async/detach.ts'
 import { publish } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -64,7 +64,7 @@ export interface OwnershipDependencies
   readonly home: SharedHome
   /** Wraps the function that opens home when this node becomes the owner. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
-  readonly queries: Queries
+  readonly queries: QueryService
   readonly freshness: CacheFreshness
   /** The address on which this node listens for other nodes. */
   readonly host: string
@@ -400,7 +400,7 @@ export class OwnershipController {
     const openHome: OpenHome = (options) =>
       home.open(isStarting ? options : { ...options, databaseWaitMs: openMsMax, stopping: this.#stopGracePeriod.signal }, clusterState)
     // From now on, only this node writes. Its cache must first apply the invalidations of the previous owners.
-    const openQueries = async (): Promise<Queries> => {
+    const openQueries = async (): Promise<QueryService> => {
       await freshness.refresh(queries)
       return queries
     }

@@ -49,7 +49,7 @@ export interface Entry {
   readonly kills: number
   /**
    * True if the command was in the batch when an owner crashed or hung. Suspects run in groups that shrink with each
-   * crash (`owner/failures/suspects.ts`).
+   * crash (`owner/failures/suspect-groups.ts`).
    */
   readonly suspect: boolean
   /** The W3C trace context of the command, if any (see `parseTraceparent`). */

@@ -70,7 +70,7 @@ export interface CommandMessage extends Sender {
    * the id before it refuses the command for any reason. Only the code that resends commands sets this flag.
    */
   readonly again: boolean
-  /** True if the command was in the running batch when the previous owner crashed or hung. See `owner/failures/suspects.ts`. */
+  /** True if the command was in the running batch when the previous owner crashed or hung. See `owner/failures/suspect-groups.ts`. */
   readonly suspect: boolean
 }
 
@@ -149,7 +149,7 @@ export interface QueryMessage extends Sender {
   readonly silences?: number | undefined
   /** The partition whose database the reader uses, if each partition has its own. */
   readonly partition?: number | undefined
-  /** The key under which the result will be cached or watched. See `owner/queries/load-arguments.ts`. */
+  /** The key under which the result will be cached or watched. See `owner/queries/argument-source.ts`. */
   readonly cacheKey?: string | undefined
   /** If true, the loader puts a line with the reads of a live query before the result. See `owner/live/read-recorder.ts`. */
   readonly withReads?: true | undefined

@@ -23,7 +23,7 @@ export interface FollowUpPage {
   readonly rows: readonly StoredFollowUp[]
 }
 
-/** A follow-up that waits under a name, as the check for missed cancels sees it (`owner/follow-ups/missed-cancels.ts`). */
+/** A follow-up that waits under a name, as the check for missed cancels sees it (`owner/follow-ups/cancel-sampler.ts`). */
 export interface NamedFollowUp {
   readonly command: string
   readonly tenant: string

@@ -43,12 +43,12 @@ import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { isPlaceholder } from './follow-ups/placeholders.ts'
 import { LockContention } from './failures/lock-contention.ts'
 import { homeProbeMs, Outage, refusalAfter } from './failures/outage.ts'
-import { recordAttempt } from './failures/suspects.ts'
+import { recordAttempt } from './failures/suspect-groups.ts'
 import { callerId } from './outcome.ts'
-import type { Queries } from './queries/query-service.ts'
+import type { QueryService } from './queries/query-service.ts'
 import type { Queues } from './command-queue/open.ts'
 import { reportBatch, reportRefusal } from './diagnostics.ts'
-import type { CancelChecker } from './follow-ups/missed-cancels.ts'
+import type { CancelChecker } from './follow-ups/cancel-sampler.ts'
 import type { Stalls } from './health/stall-tracker.ts'
 import { TableKnowledge } from './live/table-knowledge.ts'
 import { TableSchemas } from './tables/schemas.ts'
@@ -70,7 +70,7 @@ export interface LoopDependencies {
   readonly definition: Definition
   readonly home: Home
   readonly backlog: Backlog
-  readonly queries: Queries
+  readonly queries: QueryService
   readonly queues: Queues
   readonly followUps: FollowUps
   readonly cancelChecker?: CancelChecker | undefined

@@ -7,7 +7,7 @@ import { databasesIn } from '../app/table.ts'
 import type { Entry } from '../home/contract.ts'
 import type { Caller, CommandMessage, Taken } from '../link/contract.ts'
 import type { AcceptedCommand, ValidatedInput } from './admission/validate.ts'
-import type { InputSnapshot } from './batch/input-snapshots.ts'
+import type { InputSnapshot } from './batch/input-snapshot.ts'
 import { OutcomeWaiter } from './backlog/waiting-callers.ts'
 
 export interface Command {

@@ -5,7 +5,7 @@ import { defineApp, query, table } from '../entries/index.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { withholdInherited } from './inherited-batches.ts'
 import { tableTagOf } from './live/tags.ts'
-import { Queries } from './queries/query-service.ts'
+import { QueryService } from './queries/query-service.ts'
 
 const tables = { accounts: table(sqlite('bank'), 'account') }
 
@@ -16,7 +16,7 @@ it.each([
 ])('caches no result until an inherited batch with the keys %j is visible', async (stale, options) => {
   let stored = 'old'
   const balance = query('balance', { input: z.null(), ...options, load: () => null })
-  const queries = new Queries(defineApp({ name: 'bank', commands: [], queries: [balance] }).definition, {
+  const queries = new QueryService(defineApp({ name: 'bank', commands: [], queries: [balance] }).definition, {
     load: async ({ withReads }) => (withReads ? `[[${tableTagOf(tables.accounts)},[]]]\n${stored}` : stored),
   })
   onTestFinished(() => queries.close())

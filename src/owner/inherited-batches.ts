@@ -4,14 +4,14 @@
  * service, and the query results that it invalidates are not cached.
  */
 import type { Home, InheritedBatch } from '../home/contract.ts'
-import type { Callers } from './backlog/waiting-callers.ts'
+import type { WaitingCallers } from './backlog/waiting-callers.ts'
 import type { Performs } from './follow-ups/performs.ts'
-import type { Queries } from './queries/query-service.ts'
+import type { QueryService } from './queries/query-service.ts'
 
 interface Dependencies {
   readonly home: Pick<Home, 'outcomes'>
-  readonly queries: Pick<Queries, 'bypassCacheDuring'>
-  readonly callers: Pick<Callers, 'hide' | 'reveal'>
+  readonly queries: Pick<QueryService, 'bypassCacheDuring'>
+  readonly callers: Pick<WaitingCallers, 'hide' | 'reveal'>
   readonly performs: Pick<Performs, 'holdUntilVisible'>
 }
 

@@ -7,12 +7,12 @@ import { unavailableMsMax } from '../link/contract.ts'
 import { commandTopic } from '../components/log/contract.ts'
 import { withholdInherited } from './inherited-batches.ts'
 import { Owner, type OwnerDependencies } from './owner.ts'
-import type { Queries } from './queries/query-service.ts'
+import type { QueryService } from './queries/query-service.ts'
 import { openQueues } from './command-queue/open.ts'
 import { type FollowUpDependencies, FollowUps } from './follow-ups/follow-ups.ts'
-import { CancelSampler, type FindNamed } from './follow-ups/missed-cancels.ts'
+import { CancelSampler, type FindNamed } from './follow-ups/cancel-sampler.ts'
 import { Backlog } from './backlog/backlog.ts'
-import { openSuspects, type PreviousCrash } from './failures/suspects.ts'
+import { openSuspects, type PreviousCrash } from './failures/suspect-groups.ts'
 import { passEarlierFloors } from './tables/insert-times.ts'
 
 export interface OpenOwnerOptions
@@ -22,7 +22,7 @@ export interface OpenOwnerOptions
   readonly onOpen?: ((idleUntil: () => number | null, partition: number) => void) | undefined
   readonly openHome: OpenHome
   /** Called after home has been opened, so that the app's database files exist. */
-  readonly openQueries: () => Promise<Queries>
+  readonly openQueries: () => Promise<QueryService>
   /**
    * If true, the app may start without the command queue that an earlier start used. Any commands that are waiting in
    * that queue stay there.

@@ -56,15 +56,15 @@ import type { Authenticator } from './authenticator.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { Performs } from './follow-ups/performs.ts'
-import { type CancelChecker, findNamedIn } from './follow-ups/missed-cancels.ts'
-import { listSchedules } from './follow-ups/schedules.ts'
+import { type CancelChecker, findNamedIn } from './follow-ups/cancel-sampler.ts'
+import { listSchedules } from './follow-ups/app-schedules.ts'
 import { WriteHealth } from './health/write-health.ts'
 import { HistoryInspection } from './history/inspect.ts'
 import { HistoryRecorder } from './history/recorder.ts'
 import { IdStatus } from './backlog/id-status.ts'
 import { Loop } from './batch-loop.ts'
 import { noServices, ownerOperations, type Services } from './operator-requests.ts'
-import type { Queries } from './queries/query-service.ts'
+import type { QueryService } from './queries/query-service.ts'
 import { BulkPublishQueue } from './command-queue/bulk-publish-queue.ts'
 import type { Queues } from './command-queue/open.ts'
 import type { QueueWatch } from './command-queue/poison-messages.ts'
@@ -72,7 +72,7 @@ import { RateLimiter } from './admission/rate-limiter.ts'
 import { checkStandbyRate } from './capacity/sustainable-rate.ts'
 import { CapacityMonitor } from './capacity/monitor.ts'
 import { Stalls } from './health/stall-tracker.ts'
-import { TenantCounts } from './admission/tenant-command-counts.ts'
+import { TenantCounts } from './admission/tenant-counts.ts'
 import { Redrives } from './backlog/redrives.ts'
 import { reportRefusal } from './diagnostics.ts'
 import { ProblemLog } from './health/problem-log.ts'
@@ -93,7 +93,7 @@ export interface OwnerDependencies {
   readonly definition: Definition
   readonly dataDir: string
   readonly home: Home
-  readonly queries: Queries
+  readonly queries: QueryService
   readonly queues: Queues
   readonly followUps: FollowUps
   /** Looks for cancels that miss a follow-up in another partition. Tests of apps replace it. */

@@ -4,7 +4,7 @@ import { type OpenAppOptions, openApp, type RunningApp } from '../cluster/open-a
 import { homeFileOf, homeServerOf } from '../home/file-locations.ts'
 import { withConnectionBudgets } from '../home/node-connections.ts'
 import { refusePartitionedFiles } from '../home/sqlite/partition-layout.ts'
-import { announceSchedules } from '../owner/follow-ups/schedules.ts'
+import { announceSchedules } from '../owner/follow-ups/app-schedules.ts'
 import { announceConnections } from '../owner/health/connection-limits.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { StartPartition } from './contract.ts'

@@ -11,7 +11,7 @@ import type { Definition } from '../app/definition.ts'
 import { missingRoutingValueError, routingValueIn } from '../app/routing.ts'
 import type { QueryLoader, QueryMessage, WatchMessage } from '../link/contract.ts'
 import type { WatchReply } from '../link/watch-contract.ts'
-import { Queries } from '../owner/queries/query-service.ts'
+import { QueryService } from '../owner/queries/query-service.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { digestOf } from '../std/hash.ts'
@@ -26,7 +26,7 @@ const refreshMsOf = (partitions: number): number => Math.max(20, 2 * partitions)
 
 export class QueryRouting {
   /** Null if each partition has its own database, and serves its own queries. */
-  queries: Queries | null = null
+  queries: QueryService | null = null
   #watchService: WatchService | null = null
   readonly #definition: Definition
   readonly #router: Router
@@ -43,7 +43,7 @@ export class QueryRouting {
       const keys = (await membership.invalidatedKeys?.()) ?? null
       await (keys === null ? queries.clear() : queries.invalidate(new Set(keys)))
     })
-    const queries: Queries = new Queries(
+    const queries: QueryService = new QueryService(
       this.#definition,
       { load: (message, timeoutMs) => loader.load({ ...message, silences: membership.timeoutCount }, timeoutMs) },
       () => refreshes.run(),

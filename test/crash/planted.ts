@@ -93,7 +93,7 @@ export const crashFaults = {
   // Bugs for commands that arrive through a queue, used by test/crash/queue.long.test.ts.
   'a message is acknowledged before its commit': [
     [
-      'owner/command-queue/partition.js',
+      'owner/command-queue/command-partition.js',
       'const admitting = this.#context.admit(message, delivery);',
       // Wait for the acknowledgement to complete. If it were only started, it could complete after the commit, and the bug would
       // have no effect.

@@ -30,7 +30,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a table command keeps its result although an earlier command of the batch has changed a row that the table command read.
-  'all-or-none/validation': [['owner/tables/speculative-handler-run.js', '!isSameResult(this.#cache.peek(lookup), found)', 'false']],
+  'all-or-none/validation': [['owner/tables/speculative-run.js', '!isSameResult(this.#cache.peek(lookup), found)', 'false']],
   // Bug: a batch that begins behind the previous commit does not look up its ids.
   'once/head-start': [['home/postgres/home.js', 'this.begin([], ids, true, previous)', 'this.begin([], [], true, previous)']],
   // Bug: the result that is stored in home differs from the result that the caller receives.
@@ -187,7 +187,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a follow-up does not wait for the earlier commands of its key.
   'sent-order+follow-ups': [['owner/follow-ups/entry.js', 'key: keyOfFollowUp(item),', 'key: String(number),']],
   // Bug: a new owner fires the last time of a schedule again.
-  'schedule@two-files+follow-ups': [['owner/follow-ups/schedules.js', 'if (appends)', 'if (true)']],
+  'schedule@two-files+follow-ups': [['owner/follow-ups/app-schedules.js', 'if (appends)', 'if (true)']],
   // Bug: a retry of `perform` gets another id.
   'call-id+follow-ups': [
     ['owner/follow-ups/perform-call.js', 'input: value,\n            id,', 'input: value,\n            id: id.repeat(attempt),'],

@@ -8,8 +8,8 @@ import { tableCatalog } from '../../src/databases/sqlite/catalog/declared-tables
 import { CachedSelections } from '../../src/owner/tables/cached-selections.ts'
 import * as results from '../../src/owner/tables/selection-results.ts'
 import { ReadHandle } from '../../src/owner/tables/read-handle.ts'
-import { SpeculativeRun } from '../../src/owner/tables/speculative-handler-run.ts'
-import { WriteLog } from '../../src/owner/tables/write-buffer.ts'
+import { SpeculativeRun } from '../../src/owner/tables/speculative-run.ts'
+import { WriteBuffer } from '../../src/owner/tables/write-buffer.ts'
 import type { Write } from '../../src/owner/tables/row-writes.ts'
 import { afterTest } from '../support/apps.ts'
 import { type SchemaName, startDifferential } from './differential.ts'
@@ -19,10 +19,10 @@ function overwrite<T extends object>(target: T, fields: NoInfer<Partial<T>>): vo
   Object.assign(target, fields)
 }
 
-/** Calls `change` on each write before the write is added to the write log. */
+/** Calls `change` on each write before the write is added to the write buffer. */
 function beforePush(change: (write: Write) => unknown) {
-  const { push } = WriteLog.prototype
-  return vi.spyOn(WriteLog.prototype, 'push').mockImplementation(function (this: WriteLog, write) {
+  const { push } = WriteBuffer.prototype
+  return vi.spyOn(WriteBuffer.prototype, 'push').mockImplementation(function (this: WriteBuffer, write) {
     change(write)
     push.call(this, write)
   })

@@ -18,7 +18,7 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ValidatedCommand } from './validate.ts'
 import { isFatal } from '../failures/retry-policy.ts'
-import { type Reply, Waiter } from '../backlog/pending-reply.ts'
+import { type Reply, Waiter } from '../backlog/waiter.ts'
 
 /** At least this many refused commands may wait for a lookup of their id, even if inFlightMax is lower. */
 const lookupsMin = 1_000

@@ -24,11 +24,11 @@ import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts
 import { AdmissionControl } from '../admission/admission-control.ts'
 import { type BatchResult, outcomesAwaitingVisibility } from '../batch/batch.ts'
 import { type BlockedKeyInfo, BlockedKeys, type DueKeys, type KeyState } from './blocked-keys.ts'
-import { type PendingReply, Callers } from './waiting-callers.ts'
+import { type PendingReply, WaitingCallers } from './waiting-callers.ts'
 import { type CallerRequests, type Command, CommandState, entryOf } from '../command.ts'
 import { WaitingRoom } from '../admission/waiting-room.ts'
 import { BulkQueue, bulkQueueFullError, isCommandSpecific } from '../admission/bulk-queue.ts'
-import { SuspectGroups } from '../failures/suspects.ts'
+import { SuspectGroups } from '../failures/suspect-groups.ts'
 import { idReusedError } from '../outcome.ts'
 import { ReadyQueue, type ReadRange } from './ready-queue.ts'
 
@@ -65,7 +65,7 @@ export function nextAppend(commands: readonly Command[], bytesMax: number): read
 
 export class Backlog {
   readonly admission: AdmissionControl
-  readonly callers: Callers
+  readonly callers: WaitingCallers
   /** Called for a request that leaves the waiting room without being accepted, unless it was resent after a change of owner. */
   onDropped: (entry: Entry) => void = () => {}
   readonly #limits: Limits
@@ -105,7 +105,7 @@ export class Backlog {
     this.admission = new AdmissionControl(limits, counts)
     this.#room = new WaitingRoom(limits, this.admission)
     this.#bulkQueue = new BulkQueue(limits.expectedWaitMsMax)
-    this.callers = new Callers(this.admission)
+    this.callers = new WaitingCallers(this.admission)
     // A partition uses only the positions that leave its index when divided by the count. So positions are unique in the app.
     const { index, count } = partition ?? { index: 0, count: 1 }
     this.position = Math.ceil((firstPosition - 1) / count) * count + index

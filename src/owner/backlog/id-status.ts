@@ -28,7 +28,7 @@ import type { IncomingCommand, ValidationQueue } from '../admission/validation-q
 import { type IdLookupResult, IdLookups, validScopedId, RefusedInput } from '../admission/id-lookups.ts'
 import { idReusedError, scopedId } from '../outcome.ts'
 import type { CommandQueue } from '../command-queue/command-queue.ts'
-import type { Reply } from './pending-reply.ts'
+import type { Reply } from './waiter.ts'
 import type { Backlog } from './backlog.ts'
 
 export interface IdStatusDependencies {

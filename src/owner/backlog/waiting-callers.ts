@@ -12,7 +12,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { isSameInput } from '../../std/json/json-digest.ts'
 import type { AdmissionControl } from '../admission/admission-control.ts'
 import { idReusedError } from '../outcome.ts'
-import { type Reply, Waiter } from './pending-reply.ts'
+import { type Reply, Waiter } from './waiter.ts'
 
 /** A reply that has been determined for a caller, and is sent when it is passed to `sendReplies`. */
 export interface PendingReply {
@@ -61,7 +61,7 @@ class UncountedWaiter extends IdWaiter {
   }
 }
 
-export class Callers {
+export class WaitingCallers {
   readonly #admission: AdmissionControl
   readonly #byId = new Map<string, OutcomeWaiter[]>()
   #closed: HeadraceError | null = null

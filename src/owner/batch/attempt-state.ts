@@ -9,27 +9,28 @@
 import type { AnyCommand, Decision, Submitted } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
+import { checkKey } from '../../components/cache/options.ts'
 import type { Database, ReadDatabase } from '../../databases/contract.ts'
 import { unwrapOrmError, type Violation } from '../../databases/failure-contract.ts'
 import type { Batch, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
+import { describeType, discardPromise } from '../../std/options/arguments.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
 import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
 import type { BatchFollowUps } from '../follow-ups/contract.ts'
-import type { CancelChecker } from '../follow-ups/missed-cancels.ts'
+import type { CancelChecker } from '../follow-ups/cancel-sampler.ts'
 import type { SentMessages } from './sent-messages.ts'
 import type { TableKnowledge } from '../live/table-knowledge.ts'
 import type { WriteRecorder } from '../live/write-recorder.ts'
-import { addInvalidatedKeys } from './invalidated-keys.ts'
-import { InputSnapshot } from './input-snapshots.ts'
+import { InputSnapshot } from './input-snapshot.ts'
 import { type RetryDecision, unwantedRejectionError } from '../failures/retry-policy.ts'
 import type { LockContention } from '../failures/lock-contention.ts'
 import { callerId, cancelledOutcome, outcomeOf } from '../outcome.ts'
-import { Reruns } from '../tables/doubts.ts'
+import { Reruns } from '../tables/reruns.ts'
 import type { TableSchemas } from '../tables/schemas.ts'
 import type { ConstraintViolations } from '../failures/constraint-violations.ts'
 
@@ -281,4 +282,25 @@ export function recordDecision(
     addInvalidatedKeys(results.invalidated, command.entry.command, invalidatesOf(submitted.input as never, submitted as never))
   if (invalidates !== undefined) addInvalidatedKeys(results.invalidated, command.entry.command, invalidates)
   results.sent.add(command, decision)
+}
+
+/** Throws 'cache-key-invalid'. The keys are checked before the commit, because a command cannot fail afterwards. */
+function addInvalidatedKeys(invalidated: Set<string>, command: string, keys: unknown): void {
+  // A string is iterable too, but each of its characters would count as a key.
+  if (typeof keys !== 'object' || keys === null || !(Symbol.iterator in keys))
+    throw invalidKeysError(command, keys, 'is', 'It must be a list of keys, as in [key], or [] for none.')
+  for (const key of keys as Iterable<unknown>) {
+    if (typeof key !== 'string') throw invalidKeysError(command, key, 'contains', "Each key must be a string, as a query's key returns it.")
+    if (invalidated.has(key)) continue
+    checkKey('key', key)
+    invalidated.add(key)
+  }
+}
+
+function invalidKeysError(command: string, value: unknown, verb: string, remedy: string): HeadraceError {
+  discardPromise(value)
+  return new HeadraceError(
+    'cache-key-invalid',
+    `The value of invalidates of command '${command}' ${verb} ${describeType(value)}. ${remedy}`,
+  )
 }

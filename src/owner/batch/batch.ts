@@ -17,7 +17,7 @@ import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type ValidatedInput, validateInputAndCaller } from '../admission/validate.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
-import type { Callers } from '../backlog/waiting-callers.ts'
+import type { WaitingCallers } from '../backlog/waiting-callers.ts'
 import { type Command, databasesOf } from '../command.ts'
 import { callHandlers } from './handlers.ts'
 import { isStorageError, isRowLocked, type RetryDecision, postpone } from '../failures/retry-policy.ts'
@@ -98,7 +98,7 @@ export interface BatchContext extends HandlerContext {
   /** Adds the read positions of the command log to each commit. Null if the app does not read commands from a log. */
   readonly log: { recordWith(commands: readonly Command[]): LogRecord | null } | null
   /** The parts of `Backlog` that a batch uses. */
-  readonly backlog: { readonly position: number; readonly callers: Pick<Callers, 'committing'> }
+  readonly backlog: { readonly position: number; readonly callers: Pick<WaitingCallers, 'committing'> }
   readonly heartbeats: Pick<BatchHeartbeat, 'alive' | 'waitsForDisk'>
   /** Called before a first attempt of table commands commits, if it parks no command. The next batch may then get a head start. */
   readonly onPlainCommit: (commands: readonly Command[]) => void

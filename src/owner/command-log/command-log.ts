@@ -23,7 +23,7 @@ import type { Command } from '../command.ts'
 import { IdLookups } from '../admission/id-lookups.ts'
 import type { QueueWatch } from '../command-queue/poison-messages.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import { LogIntake } from './message-handler.ts'
+import { LogMessageHandler } from './message-handler.ts'
 import { LaneProgress, type LogRecord } from './lane-progress.ts'
 import { PartitionShare, type PartitionStore } from './partition-share.ts'
 
@@ -57,7 +57,7 @@ export class CommandLog {
   readonly #share: PartitionShare | null
   readonly #backlog: Backlog
   readonly #lanes: LaneProgress
-  readonly #intake: LogIntake
+  readonly #messageHandler: LogMessageHandler
   /** Closed when the owner stops reading commands from the log. */
   readonly #lifetime = new Lifetime()
   #reader: LogReader | null = null
@@ -116,13 +116,22 @@ export class CommandLog {
     const retainsOutcomes = (): boolean => !this.#mayExpireOutcomes
     const stopped = this.#lifetime.signal
     const lookups = new IdLookups({ home, backlog, stopped })
-    this.#intake = new LogIntake({ definition, backlog, lanes: this.#lanes, share, lookups, watch, retainsOutcomes, stopped })
+    this.#messageHandler = new LogMessageHandler({
+      definition,
+      backlog,
+      lanes: this.#lanes,
+      share,
+      lookups,
+      watch,
+      retainsOutcomes,
+      stopped,
+    })
   }
 
   /** The reason why commands are stuck in the log, and for how long that has been observed. Null if there is no such problem. */
   get problem(): { readonly reason: string; readonly ms: number } | null {
     const reason = this.#reader === null ? (this.#failure?.message ?? 'The log does not respond.') : this.#reader.trouble?.message
-    const found = reason ?? this.#intake.problem
+    const found = reason ?? this.#messageHandler.problem
     this.#problemSince = found === null ? null : (this.#problemSince ?? performance.now())
     return found === null ? null : { reason: found, ms: performance.now() - (this.#problemSince as number) }
   }
@@ -232,14 +241,14 @@ export class CommandLog {
     }
     let reportedProblem: HeadraceError | null = null
     for (const reader = this.#reader; reader !== null && !this.#lifetime.isClosed;) {
-      const entries = await reader.read(this.#intake.paused)
+      const entries = await reader.read(this.#messageHandler.paused)
       this.#readSerial += entries.length
       const { trouble: problem } = reader
       // Report a problem immediately only if it is a gap, where the log has deleted messages before they were read. A problem
       // that may be transient is reported after it has lasted for a while (`owner/health/problem-log.ts`).
       if (problem?.code === 'log-gap' && problem !== reportedProblem) this.#publishNotice('error', problem.message, problem)
       reportedProblem = problem
-      await this.#intake.take(entries)
+      await this.#messageHandler.take(entries)
       if (entries.length > 0) crashPoint('log.delivered')
       // Yield to the event loop. `read` may resolve without a turn of the event loop, and on a closed reader it always does.
       await (problem?.code === 'queue-closed' ? pause(retryDelayMs, this.#lifetime.signal) : endOfTurn())

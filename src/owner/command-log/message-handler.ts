@@ -44,7 +44,7 @@ const capacityPollMs = 20
 /** The minimum time between two warnings about messages that are not valid commands, in milliseconds. */
 const warnEveryMs = 1_000
 
-export interface IntakeDependencies {
+export interface MessageHandlerDependencies {
   readonly definition: Definition
   readonly backlog: Backlog
   readonly lanes: LaneProgress
@@ -104,8 +104,8 @@ class IncomingEntry implements TrackedEntry, Caller {
   }
 }
 
-export class LogIntake {
-  readonly #dependencies: IntakeDependencies
+export class LogMessageHandler {
+  readonly #dependencies: MessageHandlerDependencies
   readonly #check: MessageValidator
   readonly #checks = new ValidationFailures()
   readonly #heldBack: DeferredMessages<IncomingEntry>
@@ -119,7 +119,7 @@ export class LogIntake {
   #heldBackReason = ''
   #warnedAt = Number.NEGATIVE_INFINITY
 
-  constructor(dependencies: IntakeDependencies) {
+  constructor(dependencies: MessageHandlerDependencies) {
     const { definition, watch } = dependencies
     const { retryBaseMs, retryMaxMs, batchCommandsMax, inFlightMax } = definition.options
     this.#dependencies = dependencies

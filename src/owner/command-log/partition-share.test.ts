@@ -9,8 +9,7 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { CommitPlan } from '../follow-ups/commit-plan.ts'
 import { CrossPartition, initialState } from '../follow-ups/cross-partition.ts'
 import { LoadedFollowUps } from '../follow-ups/loaded-follow-ups.ts'
-import { routingValueOfMessage } from './message-routing.ts'
-import { inheritLogState, PartitionShare } from './partition-share.ts'
+import { inheritLogState, PartitionShare, routingValueOfMessage } from './partition-share.ts'
 import { logMessage, MemoryLog } from '../../../test/support/owner/command-log/memory-log.ts'
 
 const { commands } = bank(null).app.definition

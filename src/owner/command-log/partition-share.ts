@@ -2,17 +2,21 @@
  * One partition's share of a log. Every partition of an app reads all lanes with its own positions, handles its own
  * messages, and skips the others.
  *
+ * Each partition decides alone whether a message is its own, at its own time, and perhaps with another version of the
+ * app. No message may be skipped by all partitions, so the decision uses only the message and the command's
+ * `partitionBy`, which never changes. It uses no schema and no limit.
+ *
  * When the number of partitions changes, the old partitions are at different positions in a lane. Every new partition
  * starts at the lowest of them, and inherits all of them. It skips a message that the message's old partition had passed.
  */
 import type { Definition } from '../../app/definition.ts'
-import { partitionOfValue } from '../../app/routing.ts'
+import { byTenant, partitionOfValue, routingValueIn } from '../../app/routing.ts'
 import { comparePositions, type LogEntry, type LogMessage, rocketmqLanePrefix } from '../../components/log/contract.ts'
 import type { InheritedPositions, Partition, PartitionLogState } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { utf8Of } from '../../std/json/encoding.ts'
 import type { CrossPartition } from '../follow-ups/cross-partition.ts'
 import type { LogRecord } from './lane-progress.ts'
-import { routingValueOfMessage } from './message-routing.ts'
 
 /** Home stores one text for a partition, which the log shares with the follow-ups from other partitions. */
 export type PartitionStore = Pick<CrossPartition, 'log' | 'textWith'>
@@ -61,6 +65,24 @@ export class PartitionShare {
       },
     }
   }
+}
+
+/** Matches control characters other than whitespace, and the replacement for bytes that are not UTF-8. */
+const binaryCharacter = /[^\t\n\r -\ufffc]/
+
+/**
+ * Returns the value that selects the message's partition. For an invalid message without a routing value, that is the
+ * message's id. Returns null if the message is invalid here, but another version of the app could route it: that
+ * version may define the command, assign a command to the topic, or decode the body. Every partition that gets null
+ * must store a dead event.
+ */
+export function routingValueOfMessage({ id, headers, body, undecodable }: LogMessage, commands: Definition['commands']): string | null {
+  const { type = '', tenant = 'default' } = headers
+  const partitionBy = commands.get(type)?.options.partitionBy
+  if (partitionBy === byTenant) return tenant
+  if (partitionBy === undefined || undecodable !== undefined) return null
+  const input = body === null ? '' : utf8Of(body).toString()
+  return routingValueIn(partitionBy, { tenant, input }) ?? (binaryCharacter.test(input) ? null : id)
 }
 
 /** Removes the inherited positions that the partition has reached. */

@@ -24,7 +24,7 @@ import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { validateCommand } from '../admission/validate.ts'
-import type { Callers } from '../backlog/waiting-callers.ts'
+import type { WaitingCallers } from '../backlog/waiting-callers.ts'
 import { Backlog } from '../backlog/backlog.ts'
 import { CommandQueue } from './command-queue.ts'
 import { ValidationFailures } from './validation-failures.ts'
@@ -337,7 +337,7 @@ describe('a command in a queue', () => {
 
   it('stays in flight while unconfirmed, until a later message is confirmed and its partition is empty', () => {
     const stopped = new AbortController().signal
-    const inFlight = new InFlightCommands({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
+    const inFlight = new InFlightCommands({ home: {} as Home, callers: {} as WaitingCallers, retryBaseMs: 1, retryMaxMs: 1, stopped })
     const poll = (): void => inFlight.beginDepthPoll()(() => 0)
     inFlight.begin('sent', 'digest')
     inFlight.markUnconfirmed('sent', 1)
@@ -356,7 +356,7 @@ describe('a command in a queue', () => {
     const home = { waitingAmong: async () => new Map(), outcomes } as unknown as Home
     const inFlight = new InFlightCommands({
       home,
-      callers: {} as Callers,
+      callers: {} as WaitingCallers,
       retryBaseMs: 1,
       retryMaxMs: 1,
       stopped: new AbortController().signal,

@@ -28,11 +28,11 @@ import type { ValidatedCommand } from '../admission/validate.ts'
 import { IdLookups } from '../admission/id-lookups.ts'
 import { storageFaultOf } from '../health/health-metrics.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import { Intake } from './message-handler.ts'
+import { QueueMessageHandler } from './message-handler.ts'
 import { commandGroup, messageOf } from './message.ts'
-import { CommandPartition, type Delivery } from './partition.ts'
+import { CommandPartition, type Delivery } from './command-partition.ts'
 import { PublishHealth } from './publish-health.ts'
-import { SharedPartition } from './keyless-command-router.ts'
+import { KeylessCommandRouter } from './keyless-command-router.ts'
 import { OwnershipCheck } from './ownership-check.ts'
 import { InFlightCommands } from './in-flight-commands.ts'
 import type { QueueWatch } from './poison-messages.ts'
@@ -63,9 +63,9 @@ export class CommandQueue {
   readonly #topic: QueueTopic
   readonly #producer: TopicProducer
   readonly #publishHealth: PublishHealth
-  readonly #intake: Intake
+  readonly #messageHandler: QueueMessageHandler
   readonly #partitions: CommandPartition[]
-  readonly #sharedPartition: SharedPartition
+  readonly #keylessRouter: KeylessCommandRouter
   readonly #inFlight: InFlightCommands
   /** Checks that this node still owns home. Null if no other node can become the owner. */
   readonly #ownershipCheck: OwnershipCheck | null
@@ -119,15 +119,23 @@ export class CommandQueue {
       'refuse',
     )
     const lookups = new IdLookups({ home, backlog, stopped: this.#lifetime.signal })
-    this.#intake = new Intake({ definition, backlog, topic, inFlight: this.#inFlight, lookups, watch, lifetime: this.#lifetime })
+    this.#messageHandler = new QueueMessageHandler({
+      definition,
+      backlog,
+      topic,
+      inFlight: this.#inFlight,
+      lookups,
+      watch,
+      lifetime: this.#lifetime,
+    })
     this.#ownershipCheck =
       checkOwnership === undefined ? null : new OwnershipCheck(home, checkOwnership, this.#lifetime, () => this.#partitions)
     const admission = {
       ttlMs: queueLeaseTtlMs,
       retryBaseMs,
       retryMaxMs,
-      admit: (message: QueueMessage, delivery: Delivery) => this.#intake.admit(message, delivery),
-      probe: (message: QueueMessage) => this.#intake.probe(message),
+      admit: (message: QueueMessage, delivery: Delivery) => this.#messageHandler.admit(message, delivery),
+      probe: (message: QueueMessage) => this.#messageHandler.probe(message),
     }
     this.#partitions = Array.from(
       { length: topic.partitions },
@@ -145,7 +153,7 @@ export class CommandQueue {
           lastDepth: () => ({ requestedAt: this.#polledAt, depth: this.#depths[partition] ?? Number.POSITIVE_INFINITY }),
         }),
     )
-    this.#sharedPartition = new SharedPartition({ ...admission, topic })
+    this.#keylessRouter = new KeylessCommandRouter({ ...admission, topic })
     this.#lifetime.after(depthPollMs, 'idle', () => this.#pollLoop())
     this.#lifetime.every(pollMs, 'idle', () => this.#pollFailure !== null && this.#unavailability.record(this.#pollFailure))
   }
@@ -240,7 +248,7 @@ export class CommandQueue {
   /** Stops consuming from the queue. Commands that have already been delivered are still processed. */
   stop(): void {
     this.#lifetime.end()
-    this.#sharedPartition.stop()
+    this.#keylessRouter.stop()
     for (const partition of this.#partitions) partition.stop()
   }
 
@@ -254,10 +262,10 @@ export class CommandQueue {
   }
 
   async #close(): Promise<void> {
-    await Promise.all([this.#sharedPartition.close(), ...this.#partitions.map((partition) => partition.close())])
+    await Promise.all([this.#keylessRouter.close(), ...this.#partitions.map((partition) => partition.close())])
     // Close the producer and the handler of delivered messages (the intake) last. They may still be forwarding a message from one
     // partition to another.
-    await Promise.all([this.#producer.close(), this.#intake.close()])
+    await Promise.all([this.#producer.close(), this.#messageHandler.close()])
   }
 
   async #pollLoop(): Promise<void> {

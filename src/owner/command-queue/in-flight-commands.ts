@@ -15,14 +15,14 @@ import type { Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { hash53 } from '../../std/hash.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
-import type { Callers } from '../backlog/waiting-callers.ts'
+import type { WaitingCallers } from '../backlog/waiting-callers.ts'
 
 /** The maximum number of ids in one query to home. */
 const lookupIdsMax = 500
 
 export interface InFlightCommandsContext {
   readonly home: Home
-  readonly callers: Callers
+  readonly callers: WaitingCallers
   readonly retryBaseMs: number
   readonly retryMaxMs: number
   /** Aborts when home must no longer be queried. */

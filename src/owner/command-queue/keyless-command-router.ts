@@ -14,9 +14,10 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { abortable } from '../abortable-wait.ts'
 import { newestOfSameCommand } from './deferred-messages.ts'
 import { commandGroup } from './message.ts'
-import type { CommandPartitionContext, Delivery } from './partition.ts'
+import type { CommandPartitionContext, Delivery } from './command-partition.ts'
 
-export interface SharedPartitionContext extends Pick<CommandPartitionContext, 'ttlMs' | 'retryBaseMs' | 'retryMaxMs' | 'admit' | 'probe'> {
+export interface KeylessCommandRouterContext
+  extends Pick<CommandPartitionContext, 'ttlMs' | 'retryBaseMs' | 'retryMaxMs' | 'admit' | 'probe'> {
   readonly topic: QueueTopic
 }
 
@@ -27,15 +28,15 @@ const takeOptions = { messagesMax: 512, bytesMax: 1024 ** 2, waitMs: 5_000 }
  */
 const holdMsMax = 5_000
 
-export class SharedPartition {
-  readonly #context: SharedPartitionContext
+export class KeylessCommandRouter {
+  readonly #context: KeylessCommandRouterContext
   readonly #limits: ConsumerLimits
   readonly #lifetime = new Lifetime()
   readonly #running: Promise<void>
   /** For each command name, the times of the first and the most recent failure in the current series of validation failures. */
   readonly #failing = new Map<string | undefined, { readonly since: number; readonly last: number }>()
 
-  constructor(context: SharedPartitionContext) {
+  constructor(context: KeylessCommandRouterContext) {
     this.#context = context
     const { retryBaseMs, retryMaxMs, ttlMs } = context
     this.#limits = checkConsumerLimits({ retryBaseMs, retryMaxMs, leaseTtlMs: ttlMs })

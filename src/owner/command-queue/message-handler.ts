@@ -25,7 +25,7 @@ import type { Backlog } from '../backlog/backlog.ts'
 import { type MessageValidator, createMessageValidator, permanentErrorCodes } from './message-validator.ts'
 import { ValidationFailures } from './validation-failures.ts'
 import { acceptedCommandOf, parseCommand } from './message.ts'
-import type { Delivery } from './partition.ts'
+import type { Delivery } from './command-partition.ts'
 import type { InFlightCommands } from './in-flight-commands.ts'
 import { messageHashOf, type QueueWatch } from './poison-messages.ts'
 
@@ -42,7 +42,7 @@ const forwardingMax = 2_000
  */
 const lookupBytesMax = 4 * 1024 ** 2
 
-export interface IntakeDependencies {
+export interface MessageHandlerDependencies {
   readonly definition: Definition
   readonly backlog: Backlog
   readonly topic: QueueTopic
@@ -53,14 +53,14 @@ export interface IntakeDependencies {
   readonly lifetime: Pick<Lifetime, 'isClosed'>
 }
 
-export class Intake {
+export class QueueMessageHandler {
   readonly #definition: Definition
   readonly #backlog: Backlog
   readonly #topic: QueueTopic
   readonly #inFlight: InFlightCommands
   readonly #lookups: IdLookups
   readonly #watch: QueueWatch | undefined
-  readonly #lifetime: IntakeDependencies['lifetime']
+  readonly #lifetime: MessageHandlerDependencies['lifetime']
   readonly #validate: MessageValidator
   readonly #validationFailures = new ValidationFailures()
   /**
@@ -71,7 +71,7 @@ export class Intake {
   #forwarding = 0
   #lookupBytes = 0
 
-  constructor({ definition, backlog, topic, inFlight, lookups, watch, lifetime }: IntakeDependencies) {
+  constructor({ definition, backlog, topic, inFlight, lookups, watch, lifetime }: MessageHandlerDependencies) {
     this.#definition = definition
     this.#backlog = backlog
     this.#topic = topic

@@ -9,7 +9,7 @@ import { connectClient, countingApp, createDatabase, nodes, startApp } from '../
 import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
-import { CommandPartition } from './partition.ts'
+import { CommandPartition } from './command-partition.ts'
 
 /**
  * Creates a PostgreSQL role for one owner, so that a test can limit and terminate only that owner's sessions. The

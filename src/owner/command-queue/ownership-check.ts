@@ -18,7 +18,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import type { CommandPartition } from './partition.ts'
+import type { CommandPartition } from './command-partition.ts'
 
 /** The interval between polls, in milliseconds, and the number of polls without a response after which home counts as unresponsive. */
 const pollMs = 250

@@ -23,7 +23,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { toDeadLetter, type RetryDecision, unwantedRejectionError } from './retry-policy.ts'
 import { outcomeOf } from '../outcome.ts'
-import { refusedTrialOf } from '../tables/doubts.ts'
+import { refusedTrialOf } from '../tables/reruns.ts'
 import { namesTime, repeatedTimes } from '../tables/repeated-times.ts'
 
 /**

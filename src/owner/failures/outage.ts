@@ -11,12 +11,12 @@
  *   The batch fails           The batch is split. A single command is blamed if it terminates its session,
  *   repeatedly while other    makes its transaction read-only, or exhausts the server's locks, memory or
  *   writes succeed.           temporary files. With any other error, it is postponed and not blamed. It is
- *                             also postponed if sessions end without it (control-batch.ts).
+ *                             also postponed if sessions end without it (`sessionsSurvive`).
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Limits } from '../../app/options.ts'
 import { isReadOnlyTransactionError, isTemporaryFileError } from '../../databases/failure-contract.ts'
-import type { Home } from '../../home/contract.ts'
+import type { Batch, Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -24,7 +24,6 @@ import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 import type { Semaphore } from '../../std/async/semaphore.ts'
 import { type Command, databasesOf, usesDatabase } from '../command.ts'
 import type { WriteHealth } from '../health/write-health.ts'
-import { sessionsSurvive } from './control-batch.ts'
 import { unavailableDatabase, isFatal, mayBeCausedByCommand } from './retry-policy.ts'
 import { reportRetry } from '../diagnostics.ts'
 import type { Stalls } from '../health/stall-tracker.ts'
@@ -40,6 +39,10 @@ const blameFailuresMin = 6
 const pollMs = 20
 /** The interval between probes while home is unavailable, in milliseconds. */
 export const homeProbeMs = 250
+/** The longest time for which a control batch holds up all other writes, in milliseconds. */
+const controlMsMax = 30_000
+/** The interval between the statements that keep the sessions from being idle, in milliseconds. */
+const pingMs = 50
 /** The errors that the commands' own statements may cause. */
 const statementErrorCodes: readonly ErrorCode[] = ['engine-unavailable', 'disk-full', 'sql-conflict', 'transaction-aborted']
 
@@ -263,5 +266,36 @@ export class Outage {
     const hasSessions = (name: string): boolean => definition.databases.some((each) => each.name === name && each.engine !== 'memory')
     const ms = 2 * (performance.now() - this.#firstIsolatedFailureAt)
     return batchLock.use(() => sessionsSurvive(home, databasesOf(commands).filter(hasSessions), ms, stopped))
+  }
+}
+
+/**
+ * Finds out whether something other than a command is ending sessions. The server's error is the same, whoever has ended
+ * a session, and a short probe fits between two such faults.
+ *
+ * A *control batch* uses the same databases and connection pools as the command, but runs no handler and commits
+ * nothing. If it stays open for longer than the command's failures have taken, an outside cause would have ended it too.
+ *
+ * Resolves with true if its sessions have survived for `ms`. Throws errors that are fatal to the owner.
+ */
+async function sessionsSurvive(home: Home, databases: readonly string[], ms: number, stopped: AbortSignal): Promise<boolean> {
+  let batch: Batch | undefined
+  try {
+    batch = await home.begin(databases, [])
+    // A branch begins only with its first statement.
+    for (const name of databases) await batch.database(name).sql`select 1`
+    const until = performance.now() + Math.min(ms, controlMsMax)
+    do {
+      await pause(pingMs, stopped)
+      await batch.savepoint()
+      await batch.rollbackToSavepoint()
+    } while (performance.now() < until && !stopped.aborted)
+    return !stopped.aborted
+  } catch (error) {
+    if (isFatal(error)) throw error
+    // PostgreSQL's `transaction_timeout` (SQLSTATE 25P04) ends every long transaction, so it says nothing about an outside cause.
+    return HeadraceError.is(error) && error.details?.['sqlState'] === '25P04'
+  } finally {
+    await batch?.abort()
   }
 }

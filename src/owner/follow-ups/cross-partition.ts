@@ -168,7 +168,7 @@ export class CrossPartition {
   send(): void {
     const { partition, loaded, lifetime } = this.#dependencies
     for (let to = 0; to < partition.count && !lifetime.isClosed; to++) {
-      const queue = loaded.lanes.get(outgoingLane(to))?.immediate
+      const queue = loaded.queuePairs.get(outgoingLane(to))?.immediate
       if (queue === undefined || queue.size === 0 || this.#busyTargets.has(to)) continue
       const rows: StoredFollowUp[] = []
       let bytes = 0

@@ -7,7 +7,7 @@ import { LoadedFollowUps } from './loaded-follow-ups.ts'
 /** A lane with its stored rows, driven as the owner drives it. */
 class Mailer {
   readonly loaded = new LoadedFollowUps()
-  readonly lane = this.loaded.lane('mail')
+  readonly pair = this.loaded.queuePairOf('mail')
   rows: StoredFollowUp[] = []
   rowsRead = 0
   now = 100
@@ -29,7 +29,7 @@ class Mailer {
       this.rowsRead += rows.length
       return { rows, isFull: rows.length === limit, nextDue: this.rows.find(({ due }) => (due as number) > until)?.due ?? null }
     }
-    const queues = this.lane.queues.filter((queue) => queue.needsRead(this.now))
+    const queues = this.pair.queues.filter((queue) => queue.needsRead(this.now))
     for (const queue of queues)
       for (const row of await queue.read({ due } as never, this.now, ({ number }) => this.loaded.stageOf(number) === undefined))
         this.loaded.enqueue({ row, checked: null })
@@ -42,7 +42,7 @@ class Mailer {
 
   take(count: number): StoredFollowUp[] {
     const taken = new Set(
-      this.lane
+      this.pair
         .values()
         .take(count)
         .map(({ row }) => row),
@@ -59,7 +59,7 @@ test.each([0, 50])("a tenant's first follow-up does not wait for the backlog of 
   mailer.store('d', 1, due)
   await mailer.readAll()
   expect(mailer.take(8).map(({ tenant }) => tenant)).toEqual([...'abcdabca'])
-  expect(mailer.lane.size).toBeLessThan(4_096)
+  expect(mailer.pair.size).toBeLessThan(4_096)
 })
 
 test('tenants also take turns when one call starts at a time', async () => {
@@ -84,10 +84,10 @@ test('a skipped follow-up is not early after the clock has been set back', async
   mailer.take(2_000)
   mailer.now = 10
   await mailer.readAll()
-  expect(mailer.lane.size).toBe(0)
+  expect(mailer.pair.size).toBe(0)
   mailer.now = 50
   await mailer.readAll()
-  expect(mailer.lane.size).toBe(2_000 - 1_024)
+  expect(mailer.pair.size).toBe(2_000 - 1_024)
 })
 
 test('every follow-up is taken once, in the order of its tenant', async () => {
@@ -112,7 +112,7 @@ test('every follow-up is taken once, in the order of its tenant', async () => {
           stored += each.count
         }
       }
-      while ((await mailer.read()) || mailer.lane.size > 0) taken.push(...mailer.take(300))
+      while ((await mailer.read()) || mailer.pair.size > 0) taken.push(...mailer.take(300))
       expect(taken.length).toBe(stored)
       for (const rows of Map.groupBy(taken, ({ tenant, due }) => `${tenant} ${due === 0}`).values())
         expect(rows.every(({ number }, index) => number > (rows[index - 1]?.number ?? 0))).toBe(true)

@@ -31,7 +31,7 @@ import { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { FollowUpLoader } from './loader.ts'
 import { Performs } from './performs.ts'
 import { Placeholders } from './placeholders.ts'
-import { AppSchedules } from './schedules.ts'
+import { AppSchedules } from './app-schedules.ts'
 
 /** The wall clock can jump, so a wait for a due time checks the clock at least this often, in milliseconds. */
 const clockPollMs = 1_000
@@ -119,7 +119,7 @@ export class FollowUps implements BatchFollowUps {
     this.#mustRecordLocation = location === 'unknown' && this.performs.isUsed
     for (const row of accepted) loaded.setStage(row, 'accepted')
     for (const { lane, command, count } of groups) {
-      for (const queue of loaded.lane(lane).queues) queue.rewind()
+      for (const queue of loaded.queuePairOf(lane).queues) queue.rewind()
       if (!definition.commands.has(command))
         this.#warn(
           `Home has ${pluralize(count, 'follow-up')} of '${command}', which this app does not define. An hour after they are due, they become dead letters.`,
@@ -163,7 +163,7 @@ export class FollowUps implements BatchFollowUps {
   }
 
   get #hasReady(): boolean {
-    return (this.loaded.lanes.get(applyLane)?.size ?? 0) > 0
+    return (this.loaded.queuePairs.get(applyLane)?.size ?? 0) > 0
   }
 
   #needsCommit(now: number): boolean {
@@ -182,7 +182,7 @@ export class FollowUps implements BatchFollowUps {
     let commandsLeft = this.#share()
     let bytes = 0
     const acceptedAt = this.now()
-    for (const item of this.loaded.lane(applyLane).values()) {
+    for (const item of this.loaded.queuePairOf(applyLane).values()) {
       const { row, checked } = item
       if (commandsLeft === 0 || (bytes > 0 && bytes + sizeOf(row) > definition.options.batchBytesMax / 2)) return
       if (this.#loader.postponeIfRefused(item)) continue
@@ -285,7 +285,7 @@ export class FollowUps implements BatchFollowUps {
   /** Records that a redrive has made a follow-up due again. */
   rescheduled(number: number): void {
     this.loaded.forget(number)
-    this.loaded.lane(applyLane).immediate.expect({ due: 0, number })
+    this.loaded.queuePairOf(applyLane).immediate.expect({ due: 0, number })
     this.#dependencies.backlog.wake()
   }
 

@@ -92,7 +92,7 @@ export class FollowUpInspection {
     let rows: StoredFollowUp[] = []
     // The merged lanes are complete only up to the first place at which the page of a lane has ended early.
     let end: StoredFollowUp | undefined
-    for (const lane of [...followUps.loaded.lanes.keys()]) {
+    for (const lane of [...followUps.loaded.queuePairs.keys()]) {
       const due = await home.followUps.due({ ...page, lane, isLookup: true })
       const last = due.rows.at(-1)
       if (due.isFull && last !== undefined && (end === undefined || byTime(last, end) < 0)) end = last
@@ -187,7 +187,7 @@ export class FollowUpInspection {
       const skippedMs = Math.max(0, row.due - now())
       const progress = { ...row.progress, retriedMs: Math.max(0, row.progress.retriedMs - skippedMs) }
       // The two queues of a lane take turns, so the call starts sooner from the shorter one.
-      const { immediate, timed } = loaded.lane(row.lane)
+      const { immediate, timed } = loaded.queuePairOf(row.lane)
       loaded.replace({
         row: { ...row, due: timed.size > immediate.size + 1 ? 0 : row.due - skippedMs, progress },
         checked: null,

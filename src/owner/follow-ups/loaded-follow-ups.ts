@@ -9,10 +9,10 @@
  * A follow-up that is 'changing' waits for a commit that replaces its row, for example with the result of `perform`. A
  * follow-up for another partition is 'forwarding' from the time at which it leaves its queue until its row is deleted.
  */
-import { applyLane, type FollowUpFailure, type StoredFollowUp } from '../../home/follow-up-contract.ts'
-import type { DueFollowUp, DueQueue } from './due-queue.ts'
+import { applyLane, type FollowUpFailure, isOutgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
+import { type DueFollowUp, DueQueue } from './due-queue.ts'
 import { FailingPerforms } from './failing-performs.ts'
-import { Lane } from './lane.ts'
+import { FairDueQueue } from './fair-due-queue.ts'
 
 export type Stage = 'queued' | 'changing' | 'performing' | 'forwarding' | 'backlog' | 'accepted'
 
@@ -29,21 +29,21 @@ export interface Replacement extends DueFollowUp {
 }
 
 export class LoadedFollowUps {
-  readonly lanes = new Map<string, Lane>()
+  readonly queuePairs = new Map<string, DueQueuePair>()
   readonly changing = new Map<number, Replacement>()
   readonly queues: DueQueue[] = []
   readonly failingPerforms = new FailingPerforms()
   readonly #byNumber = new Map<number, Loaded>()
   readonly #numberByName = new Map<string, number>()
 
-  lane(name: string): Lane {
-    let lane = this.lanes.get(name)
-    if (lane === undefined) {
-      lane = new Lane(name)
-      this.lanes.set(name, lane)
-      this.queues.push(...lane.queues)
+  queuePairOf(lane: string): DueQueuePair {
+    let pair = this.queuePairs.get(lane)
+    if (pair === undefined) {
+      pair = new DueQueuePair(lane)
+      this.queuePairs.set(lane, pair)
+      this.queues.push(...pair.queues)
     }
-    return lane
+    return pair
   }
 
   stageOf(number: number): Stage | undefined {
@@ -51,7 +51,7 @@ export class LoadedFollowUps {
   }
 
   enqueue(item: DueFollowUp): void {
-    const queue = this.lane(item.row.lane).queueOf(item.row)
+    const queue = this.queuePairOf(item.row.lane).queueOf(item.row)
     this.#move(item.row, 'queued', queue)
     queue.add(item)
   }
@@ -79,7 +79,7 @@ export class LoadedFollowUps {
   /** Records a row that a commit has stored. If possible, the row is queued without being read from home. */
   stored(item: DueFollowUp): void {
     const { row } = item
-    const queue = this.lane(row.lane).queueOf(row)
+    const queue = this.queuePairOf(row.lane).queueOf(row)
     if (item.checked !== null && queue.hasPlaceFor(row)) this.enqueue(item)
     else queue.expect({ due: row.due as number, number: row.number }, row.tenant)
   }
@@ -110,5 +110,48 @@ export class LoadedFollowUps {
     this.forget(number)
     this.#byNumber.set(number, { name, stage, queue })
     if (name !== undefined) this.#numberByName.set(name, number)
+  }
+}
+
+/**
+ * The due follow-ups of a lane that are in memory. There are two queues: one for follow-ups without a delay, and one
+ * for follow-ups with a due time. So a million timers do not delay the next step of a flow, and the order of the former
+ * does not depend on the clock.
+ */
+class DueQueuePair {
+  readonly immediate: DueQueue
+  readonly timed: DueQueue
+  readonly queues: readonly DueQueue[]
+  #turn = 0
+
+  constructor(lane: string) {
+    // The follow-ups of the other lanes must keep their order across tenants, because tenants can share a key.
+    const Queue = lane === applyLane || isOutgoingLane(lane) ? DueQueue : FairDueQueue
+    this.immediate = new Queue(lane, false)
+    this.timed = new Queue(lane, true)
+    this.queues = [this.immediate, this.timed]
+  }
+
+  get size(): number {
+    return this.immediate.size + this.timed.size
+  }
+
+  queueOf({ due }: Pick<StoredFollowUp, 'due'>): DueQueue {
+    return due === 0 ? this.immediate : this.timed
+  }
+
+  /** Takes turns between the two queues, so that neither can starve the other. `isWanted` is as in `FairDueQueue.values`. */
+  *values(isWanted?: (tenant: string) => boolean): Generator<DueFollowUp> {
+    const sources = this.queues.filter(({ size }) => size > 0).map((queue) => queue.values(isWanted))
+    while (sources.length > 0) {
+      const index = this.#turn % sources.length
+      const next = (sources[index] as Iterator<DueFollowUp, undefined>).next()
+      if (next.done === true) sources.splice(index, 1)
+      else {
+        yield next.value
+        // A caller that stops here has not used this follow-up, so its queue keeps the turn.
+        this.#turn += 1
+      }
+    }
   }
 }

@@ -106,13 +106,15 @@ export class Performs {
 
   /** The times from which the rate limits allow the next calls. */
   get nextStartTimes(): number[] {
-    return [...this.#limiters].flatMap(([name, { nextStartAt }]) => (this.#dependencies.loaded.lane(name).size > 0 ? [nextStartAt] : []))
+    return [...this.#limiters].flatMap(([name, { nextStartAt }]) =>
+      this.#dependencies.loaded.queuePairOf(name).size > 0 ? [nextStartAt] : [],
+    )
   }
 
   canStart(now: number): boolean {
     for (const [name, limiter] of this.#limiters) {
-      const lane = this.#dependencies.loaded.lane(name)
-      if (lane.size > 0 && this.#freeSlots(name, limiter, now) > 0 && !lane.values((tenant) => limiter.freeFor(tenant) > 0).next().done)
+      const pair = this.#dependencies.loaded.queuePairOf(name)
+      if (pair.size > 0 && this.#freeSlots(name, limiter, now) > 0 && !pair.values((tenant) => limiter.freeFor(tenant) > 0).next().done)
         return true
     }
     return false
@@ -128,8 +130,8 @@ export class Performs {
     const { loaded, definition, now } = this.#dependencies
     let bytesLeft = definition.options.batchBytesMax
     for (const [name, limiter] of this.#limiters) {
-      const lane = loaded.lane(name)
-      if (lane.size + plan.waiting.size === 0) continue
+      const pair = loaded.queuePairOf(name)
+      if (pair.size + plan.waiting.size === 0) continue
       let free = this.#freeSlots(name, limiter, now())
       const plannedByTenant = new Map<string, number>()
       const hasSlot = (tenant: string): boolean => limiter.freeFor(tenant) > (plannedByTenant.get(tenant) ?? 0)
@@ -141,14 +143,14 @@ export class Performs {
         free -= 1
         bytesLeft -= sizeOf(row)
       }
-      for (const item of lane.values(hasSlot)) {
+      for (const item of pair.values(hasSlot)) {
         if (free <= 0 || bytesLeft <= 0) break
         if (!plan.removes(item.row)) start(item)
       }
       for (const item of plan.waiting.values()) {
         const { row, checked } = item
         if (free <= 0 || bytesLeft <= 0) break
-        if (row.lane === name && row.due === 0 && checked !== null && hasSlot(row.tenant) && lane.immediate.hasPlaceFor(row)) start(item)
+        if (row.lane === name && row.due === 0 && checked !== null && hasSlot(row.tenant) && pair.immediate.hasPlaceFor(row)) start(item)
       }
     }
   }

@@ -3,7 +3,7 @@ import type { Finding } from '../../link/doctor-report-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { Stalls } from './stall-tracker.ts'
-import { TenantCounts } from '../admission/tenant-command-counts.ts'
+import { TenantCounts } from '../admission/tenant-counts.ts'
 import { HealthChecks, type HealthCheckSources } from './health-checks.ts'
 
 /** Returns the doctor's first finding after `happen` has recorded its stalls. `pass` advances the clock by the given milliseconds. */

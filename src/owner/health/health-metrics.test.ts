@@ -5,7 +5,7 @@ import { resolveOptions } from '../../app/options.ts'
 import { noCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Stalls } from './stall-tracker.ts'
-import { TenantCounts } from '../admission/tenant-command-counts.ts'
+import { TenantCounts } from '../admission/tenant-counts.ts'
 import { oldestUnparkedMs, ownerHealthMetrics } from './health-metrics.ts'
 import { Backlog } from '../backlog/backlog.ts'
 

@@ -3,7 +3,7 @@ import { isOutOfConnections, isTemporaryFileError } from '../../databases/failur
 import type { OwnerHealthMetrics, StorageFault } from '../../link/health-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Stalls } from './stall-tracker.ts'
-import type { TenantCounts } from '../admission/tenant-command-counts.ts'
+import type { TenantCounts } from '../admission/tenant-counts.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 /** The maximum number of tables, and of tenants, that the metrics name. */

@@ -9,7 +9,7 @@
 import type { ColumnSchema, Predicted } from '../../databases/table-contract.ts'
 import { tagKeyPrefix } from '../../home/cluster-contract.ts'
 import { hash53 } from '../../std/hash.ts'
-import { foldedValue } from '../tables/declared-table-registry.ts'
+import { foldedValue } from '../tables/bound-tables.ts'
 import type { DeclaredTable } from '../tables/schemas.ts'
 import { liveNameOf } from './live-tables.ts'
 

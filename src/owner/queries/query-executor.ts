@@ -14,8 +14,8 @@ import { createIndexAdvisor } from '../costs/index-advice.ts'
 import { beginLiveLoad } from '../live/nested-queries.ts'
 import { createReadRecorders, type ReadRecorder } from '../live/read-recorder.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
-import { ArgumentSource, type LoadArguments } from './load-arguments.ts'
-import { isCalledByRankedRun, RunRank } from './run-ranks.ts'
+import { ArgumentSource, type LoadArguments } from './argument-source.ts'
+import { isCalledByRankedRun, RunRank } from './run-rank.ts'
 
 /** `isAppInProcess` is true if a `load` could call `app.query`. */
 export function createQueryLoader({ name: app, queries, databases }: Definition, readers: Readers, isAppInProcess = false): QueryLoader {

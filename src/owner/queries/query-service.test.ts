@@ -21,7 +21,7 @@ import { accept, type AnyQuery, type App, type AppOptions, command, defineApp, q
 import { HeadraceApp } from '../../process/headrace-app.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { Queries } from './query-service.ts'
+import { QueryService } from './query-service.ts'
 
 const store = sqlite('store', { schema: 'create table if not exists t (id text primary key not null, n integer not null)' })
 const databases = { store }
@@ -133,7 +133,7 @@ describe('a query', () => {
   it('also times out while it waits to learn which cached results are invalid', async () => {
     const cached = query('query.kept', { input: z.object({}), key: () => 'k', timeoutMs: 20, load: () => 1 })
     const { definition } = defineApp({ name: 'asking', commands: [put], queries: [cached] })
-    const queries = new Queries(definition, { load: async () => '1' }, () => new Promise(() => undefined))
+    const queries = new QueryService(definition, { load: async () => '1' }, () => new Promise(() => undefined))
     afterTest(() => queries.close())
     expect(await codeOf(queries.run({ query: 'query.kept', tenant: 'default', caller: '', input: '{}' }, undefined))).toBe('query-timeout')
   })

@@ -24,7 +24,7 @@ import { checkComparable, liveKeyOf, liveKeyPrefix } from '../live/live-key.ts'
 import { type LiveResult, LiveResults } from '../live/live-results.ts'
 import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
-import { isCalledByRankedRun } from './run-ranks.ts'
+import { isCalledByRankedRun } from './run-rank.ts'
 
 /** The errors that a query itself has thrown, which may come from a cache of the app's own. */
 const loadErrors = new WeakSet<HeadraceError>()
@@ -37,7 +37,7 @@ type IsStale = (result: CachedResult) => boolean
 
 const bodyOf = (result: CachedResult): string => (typeof result === 'string' ? result : result.body)
 
-export class Queries implements QuerySource {
+export class QueryService implements QuerySource {
   readonly recent = new RecentQueries(performance.now())
   readonly #app: string
   readonly #queries: ReadonlyMap<string, AnyQuery>

@@ -27,12 +27,12 @@ import {
   skipIfHeldBack,
   submittedOf,
 } from '../batch/attempt-state.ts'
-import { runDirectly } from './unbatched-access.ts'
+import { runUnbatched } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
-import { predictionsOf } from './prefetch.ts'
-import { BoundTables } from './declared-table-registry.ts'
-import type { SpeculativeRun } from './speculative-handler-run.ts'
-import { type SegmentHost, TableSegment } from './speculative-executor.ts'
+import { predictorOf } from './prefetch-predictor.ts'
+import { BoundTables } from './bound-tables.ts'
+import type { SpeculativeRun } from './speculative-run.ts'
+import { type SegmentHost, SpeculativeExecutor } from './speculative-executor.ts'
 
 const reusableMax = 100
 
@@ -60,9 +60,9 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     const bound = earlier?.takeOver(batch) ?? (await BoundTables.of(schemas, batch, definitions, isAlone(first)))
     if (!isAlone(first) && markUnbatched(attempt, commands, bound)) return requeue(attempt, [commands])
     const isGuarded = commands.some((command) => violations.isGuarded(command))
-    const segment = new TableSegment(hostOf(attempt, commands, bound))
+    const executor = new SpeculativeExecutor(hostOf(attempt, commands, bound))
     if (attempt.awaitTurn !== undefined) {
-      if (!isAlone(first) && !isGuarded && !contention.watchesHandlers) await segment.speculate(commands, attempt.awaitTurn)
+      if (!isAlone(first) && !isGuarded && !contention.watchesHandlers) await executor.speculate(commands, attempt.awaitTurn)
       await attempt.awaitTurn()
     }
     layout = bound
@@ -70,8 +70,8 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, commands)
-    if (isGuarded) return await applyOrUndo(attempt, commands, layout, segment)
-    await applyTogether(attempt, commands, layout, segment, attempt.mayDefer && !contention.isActive)
+    if (isGuarded) return await applyOrUndo(attempt, commands, layout, executor)
+    await applyTogether(attempt, commands, layout, executor, attempt.mayDefer && !contention.isActive)
     if (layout.isReusable) schemas.reusable.set(names, layout)
   } catch (error) {
     // Reading the schemas again would wait for a locked table that only a prefetch has used.
@@ -123,7 +123,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
       const bindings = layout.bindingsOf(definitionOf(first))
       attempt.liveWrites?.recordReads(definitionOf(first), bindings)
       const onWrite = attempt.liveWrites?.listenerFor(definitionOf(first))
-      return runDirectly(batch, bindings, { hasSql, reruns, onWrite }, (tables) => handler({ ...context, tables }))
+      return runUnbatched(batch, bindings, { hasSql, reruns, onWrite }, (tables) => handler({ ...context, tables }))
     },
     finish(check, { entry: { acceptedAt } }) {
       heartbeats.alive(timeoutMs)
@@ -148,7 +148,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
 async function endsWithoutWrites(attempt: AttemptState, command: Command, layout: BoundTables): Promise<boolean> {
   const { batch } = attempt
   let hasEnded = false
-  const segment = new TableSegment({
+  const executor = new SpeculativeExecutor({
     ...hostOf(attempt, [command], layout),
     mustRunAlone: () => undefined,
     settle(_, run) {
@@ -159,7 +159,7 @@ async function endsWithoutWrites(attempt: AttemptState, command: Command, layout
   })
   await batch.savepoint()
   try {
-    await segment.apply([command])
+    await executor.apply([command])
   } catch (error) {
     if (!isRefusedStatement(batch.failure)) throw error
   }
@@ -171,7 +171,12 @@ async function endsWithoutWrites(attempt: AttemptState, command: Command, layout
  * Applies the table commands together, like `applyTogether`, but under a savepoint. If the database refuses a write,
  * the commands are rerun in smaller groups until the violating command is isolated.
  */
-async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], layout: BoundTables, segment: TableSegment): Promise<void> {
+async function applyOrUndo(
+  attempt: AttemptState,
+  commands: readonly Command[],
+  layout: BoundTables,
+  executor: SpeculativeExecutor,
+): Promise<void> {
   const { batch, results, waitingKeys, violations } = attempt
   const [failed, behind, left, keys] = [
     results.failed.length,
@@ -181,7 +186,7 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
   ]
   await batch.savepoint()
   try {
-    await applyTogether(attempt, commands, layout, segment, false)
+    await applyTogether(attempt, commands, layout, executor, false)
     await batch.releaseSavepoint()
   } catch (error) {
     const violation = violationOf(batch.failure)
@@ -212,23 +217,23 @@ async function applyTogether(
   attempt: AttemptState,
   commands: readonly Command[],
   layout: BoundTables,
-  segment: TableSegment,
+  executor: SpeculativeExecutor,
   mayDefer: boolean,
 ): Promise<void> {
   const { batch, results, limits, schemas } = attempt
   const startedAt = performance.now()
-  const { host } = segment
-  const count = await segment.apply(commands)
+  const { host } = executor
+  const count = await executor.apply(commands)
   if (count < commands.length) requeue(attempt, [commands.slice(count)])
   const decidedAt = performance.now()
   results.times.decideMs += decidedAt - startedAt
   if (mayDefer && batch.pipelineCalls !== undefined && attempt.remainingSegments.length === 0 && attempt.deferred === null) {
-    batch.pipelineCalls(() => Promise.all([segment.flush(), layout.verify()]), true).catch(() => schemas.clear())
+    batch.pipelineCalls(() => Promise.all([executor.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
   // `verify` checks the table definitions, and fails if a table was altered. That is not a failure of a handler, so its error is
   // rethrown unchanged.
-  const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify()])])
+  const finish = () => Promise.all([executor.flush(), Promise.allSettled([layout.verify()])])
   // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
   const [, [verified]] = await host.roundTrip(finish, Math.max(host.timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
@@ -250,7 +255,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
   return {
     timeoutMs,
     costs: attempt.costs,
-    predictions: attempt.mayDefer && !attempt.contention.isActive ? predictionsOf(layout) : null,
+    predictor: attempt.mayDefer && !attempt.contention.isActive ? predictorOf(layout) : null,
     timeoutMsOf,
     roundTrip,
     checkDeferred: async () => batch.endScope?.(false),

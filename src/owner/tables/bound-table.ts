@@ -1,4 +1,4 @@
-/** A declared table, as one group of commands uses it. `declared-table-registry.ts` creates these objects. */
+/** A declared table, as one group of commands uses it. `bound-tables.ts` creates these objects. */
 import type { Database } from '../../databases/contract.ts'
 import type { TableCatalog, TableSchema } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'

@@ -8,9 +8,9 @@ import type { Row } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { BoundTable } from './bound-table.ts'
-import { idOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import { idOf, type PredictedRow, spellingOf } from './bound-tables.ts'
 import { readAheadOf } from './read-ahead.ts'
-import type { Filter } from './selection-filter.ts'
+import type { SelectionFilter } from './selection-filter.ts'
 import { type Change, type RowCount, RowList, touches } from './selection-results.ts'
 
 /** A wave with more different selections of one group and shape reads ahead at once, because each write would update them all. */
@@ -24,8 +24,8 @@ export interface Answer {
 
 /** A selection to send. `aheadOf` has the requests that a read-ahead is meant to answer. */
 export interface PlannedRead {
-  readonly filter: Filter
-  readonly aheadOf: readonly [Filter, ...Filter[]] | null
+  readonly filter: SelectionFilter
+  readonly aheadOf: readonly [SelectionFilter, ...SelectionFilter[]] | null
 }
 
 interface Entry<Result = RowList | RowCount> {
@@ -52,9 +52,9 @@ interface Index {
 export class CachedSelections {
   readonly #table: BoundTable
   readonly #indexes = new Map<string, Index>()
-  readonly #groups = new WeakMap<Filter, Group>()
+  readonly #groups = new WeakMap<SelectionFilter, Group>()
   /** The requests that their read-ahead has not answered. */
-  readonly #unanswered = new WeakSet<Filter>()
+  readonly #unanswered = new WeakSet<SelectionFilter>()
   /** True once a list has had rows that a write cannot be matched to. */
   #hasUnnamedRows = false
 
@@ -66,7 +66,7 @@ export class CachedSelections {
     return this.#indexes.size > 0
   }
 
-  peek(filter: Filter): Answer | undefined {
+  peek(filter: SelectionFilter): Answer | undefined {
     const group = this.#groupOf(filter)
     const [exact, ahead] = [group.exact.get(filter.text), group.ahead.get(filter.shape)]
     if (ahead !== undefined && ahead.readAt > (exact?.readAt ?? 0)) {
@@ -78,11 +78,11 @@ export class CachedSelections {
   }
 
   /** Chooses what to read for these requests. `isRerun` is true once handlers may ask differently because of other commands. */
-  plan(requests: readonly Filter[], isRerun: boolean): PlannedRead[] {
+  plan(requests: readonly SelectionFilter[], isRerun: boolean): PlannedRead[] {
     const planned: PlannedRead[] = []
     for (const [group, ofGroup] of groupBy(requests, (filter) => this.#groupOf(filter))) {
       for (const [shape, ofShape] of groupBy(ofGroup, (filter) => filter.shape)) {
-        const distinct = [...new Map(ofShape.map((filter) => [filter.text, filter])).values()] as [Filter, ...Filter[]]
+        const distinct = [...new Map(ofShape.map((filter) => [filter.text, filter])).values()] as [SelectionFilter, ...SelectionFilter[]]
         const earlier = isRerun ? [...group.exact.values()].find(({ result }) => result.filter.shape === shape) : undefined
         const hasMoved = (earlier !== undefined || group.ahead.has(shape)) && distinct.some((filter) => this.peek(filter) === undefined)
         const mayHelp = (hasMoved || distinct.length > separateReadsMax) && !ofShape.some((filter) => this.#unanswered.has(filter))
@@ -109,8 +109,8 @@ export class CachedSelections {
   }
 
   /** Returns the selection of a result that is lost, or null. `lockedAt` is the wave since which only this batch can have changed the row. */
-  apply(change: Change, lockedAt: number): Filter | null {
-    let lost: Filter | null = null
+  apply(change: Change, lockedAt: number): SelectionFilter | null {
+    let lost: SelectionFilter | null = null
     for (const index of this.#indexes.values()) {
       if (change.isBlind && !this.#hasUnnamedRows && !touches(change, index.used)) continue
       this.#keep(index, [change.before, change.after], ({ result, readAt }) => {
@@ -141,7 +141,7 @@ export class CachedSelections {
       for (const entries of [group.exact, group.ahead]) for (const [name, entry] of entries) if (!isKept(entry)) entries.delete(name)
   }
 
-  #groupOf(filter: Filter): Group {
+  #groupOf(filter: SelectionFilter): Group {
     const known = this.#groups.get(filter)
     if (known !== undefined) return known
     const values: Record<string, Row[string]> = {}
@@ -158,13 +158,13 @@ export class CachedSelections {
 }
 
 /** A shape has each operator at most once for a column. */
-function placesOf({ selection, tests }: Filter, { selection: { conditions } }: Filter): number[] {
+function placesOf({ selection, tests }: SelectionFilter, { selection: { conditions } }: SelectionFilter): number[] {
   const placeOf = ({ column, operator }: (typeof conditions)[number]): number =>
     conditions.findIndex((each) => each.column === column && each.operator === operator)
   return [...selection.conditions.map(placeOf), conditions.length].slice(0, tests.length)
 }
 
-function answerFrom(list: RowList, places: readonly number[], { tests, selection }: Filter): readonly PredictedRow[] | undefined {
+function answerFrom(list: RowList, places: readonly number[], { tests, selection }: SelectionFilter): readonly PredictedRow[] | undefined {
   const unchecked = new Set(tests)
   for (const [index, own] of list.filter.tests.entries()) {
     const wanted = tests[places[index] as number] as typeof own

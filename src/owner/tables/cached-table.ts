@@ -12,7 +12,7 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, reliesOnLocks } from './bound-table.ts'
 import { CachedSelections } from './cached-selections.ts'
-import { idOf, literalOf, nameOf, type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import { idOf, literalOf, nameOf, type PredictedRow, spellingOf } from './bound-tables.ts'
 import { hasUnknown, type Lookup, type LookupResult, sortReservations, textOf } from './lookups.ts'
 import type { Write } from './row-writes.ts'
 

@@ -3,7 +3,7 @@
  * rows. Such a write needs a fallback.
  *
  * If the catalog cannot tell which keys reference a table (`TableCatalog.hidesChildTables`), only the cascades that may
- * reach a declared table count. They are found from the keys of the declared tables, and `hidden-children.ts` covers the rest.
+ * reach a declared table count. They are found from the keys of the declared tables, and `HiddenChildOrder` in `write-buffer.ts` covers the rest.
  */
 import type { ColumnSchema, TableSchema } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'

@@ -3,7 +3,7 @@
  * Two writes that cancel each other out would leave the row as it was, and two upserts would only insert it.
  */
 import { type ColumnSchema, type Predicted, unknown } from '../../databases/table-contract.ts'
-import { type PredictedRow, spellingOf } from './declared-table-registry.ts'
+import { type PredictedRow, spellingOf } from './bound-tables.ts'
 import type { Write } from './row-writes.ts'
 
 /** What is known about a row before a buffered write. */

@@ -7,7 +7,7 @@ import type { Condition, Selection } from '../../databases/selection-contract.ts
 import { type TimeDefault, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { BoundTable } from './bound-table.ts'
-import type { PredictedRow } from './declared-table-registry.ts'
+import type { PredictedRow } from './bound-tables.ts'
 
 /** Covers the lag of `insert-times.ts`, rounding, and a small step of the database's clock. */
 const marginMs = 500

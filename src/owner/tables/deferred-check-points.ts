@@ -9,7 +9,7 @@
  */
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
-import { idOf } from './declared-table-registry.ts'
+import { idOf } from './bound-tables.ts'
 import type { Write } from './row-writes.ts'
 import { parentKeyOf, suppliedParentId } from './write-buffer.ts'
 

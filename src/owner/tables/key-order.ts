@@ -8,7 +8,7 @@ import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { microsecondsOf, preciseIsoText } from '../../std/precise-dates.ts'
 import { type StringType, stringTypeOf } from '../../std/string-columns.ts'
-import type { PredictedRow } from './declared-table-registry.ts'
+import type { PredictedRow } from './bound-tables.ts'
 
 interface SortedTable {
   readonly key: readonly string[]

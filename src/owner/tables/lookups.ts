@@ -1,9 +1,9 @@
 /** Describes a handler's read as a request to the row cache. */
 import type { SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
-import { type PredictedRow, spellingOf } from './declared-table-registry.ts'
-import type { Filter } from './selection-filter.ts'
-import type { ReadCall } from './table-access-base-class.ts'
+import { type PredictedRow, spellingOf } from './bound-tables.ts'
+import type { SelectionFilter } from './selection-filter.ts'
+import type { ReadCall } from './table-access.ts'
 
 export interface Lookup extends ReadCall {
   /**
@@ -12,7 +12,7 @@ export interface Lookup extends ReadCall {
    */
   readonly id: string | null
   /** Set for 'find' and 'count'. */
-  readonly filter: Filter | null
+  readonly filter: SelectionFilter | null
   /** The last wave that locked a row which the handler had received before this lookup, or 0. */
   readonly after: number
 }

@@ -8,14 +8,14 @@
  * have inserted the row. The row is then *in doubt*:
  *
  * - An upsert is still sent as an insert, which is called a *trial*, until the database has refused one.
- * - Any other write is sent as it is, and `doubts.ts` checks after the run whose row it has met.
+ * - Any other write is sent as it is, and `reruns.ts` checks after the run whose row it has met.
  *
  * A *blind* write changes a stored row that the run has not locked. A *time* is the number of writes that the run had made.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable } from './bound-table.ts'
-import { idOf, nameOf } from './declared-table-registry.ts'
+import { idOf, nameOf } from './bound-tables.ts'
 import { idTextOf } from './reserved-ids.ts'
 import { leavesRowUnlocked, shapeOf, type Write } from './row-writes.ts'
 import { LastUse } from './write-buffer.ts'

@@ -8,7 +8,7 @@
 import type { Condition } from '../../databases/selection-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { findRowsMax } from './read-arguments.ts'
-import { Filter, isRange, type Test } from './selection-filter.ts'
+import { SelectionFilter, isRange, type Test } from './selection-filter.ts'
 
 /** The further rows of a group's first read-ahead in a segment, of its second, and so on. */
 const extraRows = [32, 128, 512, 2_048]
@@ -19,7 +19,11 @@ const clockLeadMs = 3_000
  * `earlierCount` is the number of read-aheads for this group and shape. `hasMoved` is true if a rerun has asked for other rows.
  * Returns null if another read-ahead would not help, or would lock rows that are unrelated to the requests.
  */
-export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCount: number, hasMoved: boolean): Filter | null {
+export function readAheadOf(
+  requests: readonly [SelectionFilter, ...SelectionFilter[]],
+  earlierCount: number,
+  hasMoved: boolean,
+): SelectionFilter | null {
   const [first] = requests
   const { table, kind, selection } = first
   const extra = extraRows[earlierCount]
@@ -28,14 +32,14 @@ export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCou
   if (extra === undefined || (!hasLimit && requests.every(({ text }) => text === first.text))) return null
   const isHotGroup = hasMoved && selection.conditions.some(({ operator }) => operator === '=')
   const equalsDate = selection.conditions.some(({ operator, values }) => operator === '=' && isDate(values[0]))
-  const testOf = ({ tests }: Filter, place: number): Test => tests[place] as Test
+  const testOf = ({ tests }: SelectionFilter, place: number): Test => tests[place] as Test
   const coversAll = (test: Test, place: number): boolean => requests.every((each) => test.covers(testOf(each, place)))
 
   /** Returns a condition that covers those of all requests at this place, none if it can be left out, or null. */
   function covering(condition: Condition, place: number): Condition[] | null {
     const { column, operator, values } = condition
     if (coversAll(testOf(first, place), place)) return [condition]
-    const wider = new Filter(table, kind, { ...selection, conditions: [withLead(condition)] })
+    const wider = new SelectionFilter(table, kind, { ...selection, conditions: [withLead(condition)] })
     if (coversAll(testOf(wider, 0), place)) return [withLead(condition)]
     const [order] = selection.order
     const startsList = hasLimit && order?.column === column && operator.startsWith(order.isDescending ? '<' : '>')
@@ -49,7 +53,7 @@ export function readAheadOf(requests: readonly [Filter, ...Filter[]], earlierCou
   const conditions = selection.conditions.map(covering)
   if (conditions.includes(null) || (selection.after !== null && !coversAll(testOf(first, conditions.length), conditions.length)))
     return null
-  return new Filter(table, kind, {
+  return new SelectionFilter(table, kind, {
     ...selection,
     conditions: conditions.flat() as Condition[],
     limit: hasLimit ? limit + extra : 4 * extra,

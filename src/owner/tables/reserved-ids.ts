@@ -14,7 +14,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import type { BoundTable } from './bound-table.ts'
-import { idOf } from './declared-table-registry.ts'
+import { idOf } from './bound-tables.ts'
 import { keyOf, select, type Write } from './row-writes.ts'
 
 const gapMin = 8

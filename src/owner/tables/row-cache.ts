@@ -11,17 +11,17 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import { CachedTable } from './cached-table.ts'
 import type { BoundTable } from './bound-table.ts'
-import { idOf, type PredictedRow } from './declared-table-registry.ts'
+import { idOf, type PredictedRow } from './bound-tables.ts'
 import { awaitPreparedIds } from './locks-across-databases.ts'
 import { hasUnknown, type Lookup, type LookupResult, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
 import { afterSideEffects, needsLock, rowAfter, select, shapeOf, type Write, type WriteListener } from './row-writes.ts'
-import type { Filter } from './selection-filter.ts'
+import type { SelectionFilter } from './selection-filter.ts'
 import { readSelections } from './selection-reads.ts'
 import { type Change, changeOf } from './selection-results.ts'
 import { idSourceOf, idSourcesAdvancedBy } from './shared-sequences.ts'
-import { WriteLog } from './write-buffer.ts'
+import { WriteBuffer } from './write-buffer.ts'
 
 /**
  * The maximum number of rows that one segment (a group of table commands that are applied together) may read. A batch
@@ -37,8 +37,8 @@ export class RowCache {
   isValidating = false
   waves = 0
   readonly #tables = new Map<BoundTable, CachedTable>()
-  readonly #log = new WriteLog()
-  /** The keys that the next wave prefetches, by table and row id. See `prefetch.ts`. */
+  readonly #writeBuffer = new WriteBuffer()
+  /** The keys that the next wave prefetches, by table and row id. See `prefetch-predictor.ts`. */
   readonly #prefetched = new Map<BoundTable, Map<string, Row>>()
   readonly #awaitPrepared: (() => Promise<unknown>) | null
   #rowsRead = 0
@@ -95,21 +95,21 @@ export class RowCache {
    */
   async load(): Promise<void> {
     this.waves += 1
-    const writes = this.#log.send()
+    const writes = this.#writeBuffer.send()
     const reads: Promise<() => number>[] = []
     const reservations: [BoundTable, Lookup[]][] = []
     for (const [table, cache] of this.#tables) {
       if (cache.requested.length === 0) continue
       // Any handler that has a lock from an earlier wave may use the results.
       const waitsForWriters = table.spansDatabases && this.waves > 1
-      const filters: Filter[] = []
+      const filters: SelectionFilter[] = []
       const groupOf = (lookup: Lookup): string =>
         lookup.kind === 'get' && (lookup.id === null || cache.readsAlone) ? textOf(lookup) : lookup.kind
       for (const lookups of groupBy(cache.requested, groupOf).values()) {
         const distinct = () => [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
         if (lookups[0].kind === 'id') reservations.push([table, distinct()])
         else if (lookups[0].kind === 'get') reads.push(this.#read(table, distinct(), waitsForWriters))
-        else for (const { filter } of lookups) filters.push(filter as Filter)
+        else for (const { filter } of lookups) filters.push(filter as SelectionFilter)
       }
       const wave = { number: this.waves, rowsMax: segmentRowsMax, waitsForWriters }
       if (filters.length > 0) reads.push(...readSelections(table, cache, cache.selections.plan(filters, this.isValidating), wave))
@@ -124,19 +124,19 @@ export class RowCache {
     // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
     for (const store of stores) this.#rowsRead += store()
-    if (this.#awaitPrepared !== null) this.#log.addBarrier(this.#awaitPrepared)
+    if (this.#awaitPrepared !== null) this.#writeBuffer.addBarrier(this.#awaitPrepared)
     if (this.#rowsRead > segmentRowsMax)
       throw new HeadraceError('table-limit', `The handler read more than ${segmentRowsMax} rows. Split the work into several commands.`)
   }
 
-  /** See `WriteLog.addBarrier`. */
+  /** See `WriteBuffer.addBarrier`. */
   addBarrier(action: () => Promise<unknown>): void {
-    this.#log.addBarrier(action)
+    this.#writeBuffer.addBarrier(action)
   }
 
   /** Sends the statements for all buffered writes that have not been sent to the database yet. */
   flush(): Promise<unknown> {
-    return Promise.all(this.#log.send())
+    return Promise.all(this.#writeBuffer.send())
   }
 
   /**
@@ -151,7 +151,7 @@ export class RowCache {
     for (let nth = 0; nth < writes.length; nth++) {
       const write = afterSideEffects(writes[nth] as Write, earlierFallback)
       earlierFallback ??= write.shape.sideEffectFallback
-      if ((keepsOrder && this.mustFollowLocks(write)) || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
+      if ((keepsOrder && this.mustFollowLocks(write)) || (nth < lastWithEffects && write.shape.createsRows)) this.#writeBuffer.addBarrier()
       this.#commitWrite(write, index, onWrite)
     }
   }
@@ -175,7 +175,8 @@ export class RowCache {
     const { table, method } = shape
     const cache = this.#cacheOf(table)
     const isLocked = id !== null && cache.isLocked(id)
-    if (!isLocked && needsLock(write) && !(shape.createsRows && id !== null && cache.rows.get(id) === null)) this.#log.lockFirst(write)
+    if (!isLocked && needsLock(write) && !(shape.createsRows && id !== null && cache.rows.get(id) === null))
+      this.#writeBuffer.lockFirst(write)
     const isNewId = shape.createsRows && this.isNewId(table, index, values)
     if (!isLocked && id !== null && shape.sideEffectFallback === null)
       cache.predictLock(write, id, this.waves + 1, isNewId || write.hasRandomKey === true)
@@ -192,7 +193,7 @@ export class RowCache {
     } else if (id === null && table.key.length > 0) cache.clear()
     if (shape.sideEffectFallback !== null || id === null) {
       onWrite?.(write)
-      return this.#log.push(write)
+      return this.#writeBuffer.push(write)
     }
 
     // The handler has not seen that the row is missing, so its write must reach a row that another transaction has inserted since.
@@ -202,12 +203,12 @@ export class RowCache {
     const change = cache.selections.isUsed ? changeOf(write, before) : null
     if (change !== null) this.#blameLoss(change, cache.selections.apply(change, cache.unchangedSince(id)))
     // A written row that no handler has read is added to the row cache only if a later `find` call may need it.
-    if (before === undefined && (change === null || (method !== 'insert' && method !== 'delete'))) return this.#log.push(write)
+    if (before === undefined && (change === null || (method !== 'insert' && method !== 'delete'))) return this.#writeBuffer.push(write)
     const after = change === null ? rowAfter(write, before ?? null) : change.after
     cache.rows.set(id, after)
     // The prediction holds only if the row is still missing. An insert fails otherwise.
-    if (method === 'upsert' && before === null) this.#log.push(asInsert(write))
-    else this.#log.push(method === 'add' && after !== null ? asUpdate(write, after) : write, before)
+    if (method === 'upsert' && before === null) this.#writeBuffer.push(asInsert(write))
+    else this.#writeBuffer.push(method === 'add' && after !== null ? asUpdate(write, after) : write, before)
   }
 
   /** Evicts the cached rows that contain a value that only the database can compute, so that the next round trip reads them again. */
@@ -216,7 +217,7 @@ export class RowCache {
   }
 
   /** Records why a change has made the result of this selection uncertain. */
-  #blameLoss({ isBlind, after }: Change, lost: Filter | null): void {
+  #blameLoss({ isBlind, after }: Change, lost: SelectionFilter | null): void {
     if (lost === null) return
     const column = lost.columns.find((name) => after?.[name] === unknown)
     const reason = isBlind || after === null ? 'dependent-read' : column === undefined ? 'key-comparison' : 'unknown-value'

@@ -7,7 +7,7 @@ import { bufferedRows } from '../../databases/sql/database-method-calls.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
 import type { BoundTable } from './bound-table.ts'
-import type { PredictedRow } from './declared-table-registry.ts'
+import type { PredictedRow } from './bound-tables.ts'
 import { recordDefaultTimes } from './default-time-bounds.ts'
 import { recordStandIns, standInsOf } from './stand-ins.ts'
 

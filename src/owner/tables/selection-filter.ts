@@ -8,7 +8,7 @@ import { columnsIn } from '../../databases/sql/selection-clauses.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import type { BoundTable } from './bound-table.ts'
-import { foldedValue, literalOf, type PredictedRow } from './declared-table-registry.ts'
+import { foldedValue, literalOf, type PredictedRow } from './bound-tables.ts'
 import { earliestDefaultOf } from './default-time-bounds.ts'
 
 /** A condition, or the selection's `after`. */
@@ -22,7 +22,7 @@ export interface Test {
   isComparable(): boolean
 }
 
-export class Filter {
+export class SelectionFilter {
   readonly table: BoundTable
   readonly kind: 'find' | 'count'
   readonly selection: Selection

@@ -5,10 +5,10 @@
  * A list that has reached its limit is *cut*. It has every matching row up to its *boundary*, the last row that was read,
  * and knows nothing about the rows beyond.
  */
-import { idOf, type PredictedRow } from './declared-table-registry.ts'
+import { idOf, type PredictedRow } from './bound-tables.ts'
 import { sortByKey } from './key-order.ts'
 import { keyOf, rowAfter, type Write } from './row-writes.ts'
-import { compareRows, type Filter, passesAll, type Test } from './selection-filter.ts'
+import { compareRows, type SelectionFilter, passesAll, type Test } from './selection-filter.ts'
 
 /** The effect of a write on its row. Null stands for no row. */
 export interface Change {
@@ -39,7 +39,7 @@ export const touches = ({ columns }: Change, used: ReadonlySet<string>): boolean
  * `storedRowOf` returns a row as it was before the writes, if that is known.
  */
 export function withChanges(
-  filter: Filter,
+  filter: SelectionFilter,
   stored: readonly PredictedRow[] | number,
   writes: readonly Write[],
   limit: number,
@@ -58,11 +58,11 @@ export function withChanges(
 }
 
 export class RowCount {
-  readonly filter: Filter
+  readonly filter: SelectionFilter
   readonly #columns: ReadonlySet<string>
   #count: number
 
-  constructor(filter: Filter, count: number) {
+  constructor(filter: SelectionFilter, count: number) {
     this.filter = filter
     this.#columns = new Set(filter.columns)
     this.#count = count
@@ -83,7 +83,7 @@ export class RowCount {
 }
 
 export class RowList {
-  readonly filter: Filter
+  readonly filter: SelectionFilter
   readonly #columns: ReadonlySet<string>
   /** Null if only the database can compare one of the keys. */
   readonly #byId: Map<string, PredictedRow> | null
@@ -93,7 +93,7 @@ export class RowList {
   /** The rows for the selection itself, until they change. */
   #own: readonly PredictedRow[] | undefined
 
-  constructor(filter: Filter, rows: readonly PredictedRow[], isCut: boolean) {
+  constructor(filter: SelectionFilter, rows: readonly PredictedRow[], isCut: boolean) {
     const { table } = filter
     const byId = new Map(rows.map((row) => [idOf(table, table.key, row), row]))
     this.filter = filter

@@ -7,7 +7,7 @@
 import type { Row } from '../../databases/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BoundTable } from './bound-table.ts'
-import { type Binding, nameOf } from './declared-table-registry.ts'
+import { type Binding, nameOf } from './bound-tables.ts'
 import type { Write } from './row-writes.ts'
 
 const keyOf = (table: BoundTable, row: Row): string => `${table.id} ${nameOf(table, row)}`

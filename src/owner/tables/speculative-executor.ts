@@ -6,8 +6,8 @@
  *              in each wave. A wave is one round trip to the database.
  *   validate   In order, each command keeps its result if the rows that it read are unchanged. Otherwise it runs again,
  *              usually from memory, and is validated again. The writes of an accepted command go into the cache and
- *              its write log.
- *   flush      The caller sends the write log. No result is final until the database has accepted those writes.
+ *              its write buffer.
+ *   flush      The caller sends the write buffer. No result is final until the database has accepted those writes.
  */
 import { setMaxListeners } from 'node:events'
 import { handlerTimeoutError } from '../../app/user-code-timeout.ts'
@@ -16,10 +16,10 @@ import { groupBy } from '../../std/collections/group-by.ts'
 import type { Command } from '../command.ts'
 import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
 import { DeferredCheckPoints } from './deferred-check-points.ts'
-import type { Predictions } from './prefetch.ts'
+import type { PrefetchPredictor } from './prefetch-predictor.ts'
 import { RowCache } from './row-cache.ts'
 import type { WriteListener } from './row-writes.ts'
-import { SpeculativeRun } from './speculative-handler-run.ts'
+import { SpeculativeRun } from './speculative-run.ts'
 
 /**
  * Table commands that are applied together first run concurrently and speculatively. If a handler must be rerun and
@@ -49,7 +49,7 @@ const blockingMsMax = 50
 
 export interface SegmentHost {
   readonly costs: CostAccounting
-  readonly predictions: Predictions | null
+  readonly predictor: PrefetchPredictor | null
   /** The longest timeout of the commands. */
   readonly timeoutMs: number
   timeoutMsOf(command: Command): number
@@ -79,7 +79,7 @@ const handlersIdle = (): Promise<void> => new Promise((resolve) => process.nextT
 /** Awaiting this promise lets the promise callbacks that are already queued run first. */
 const nextMicrotask = Promise.resolve()
 
-export class TableSegment {
+export class SpeculativeExecutor {
   readonly cache: RowCache
   readonly #checkPoints = new DeferredCheckPoints()
   readonly host: SegmentHost
@@ -154,7 +154,7 @@ export class TableSegment {
         host.mustRunAlone(command, run.fallback)
         return index
       }
-      if (!sampled.has(command.definition)) host.predictions?.learn(run)
+      if (!sampled.has(command.definition)) host.predictor?.learn(run)
       sampled.add(command.definition)
       if (tookOtherPath) await this.#speculateAgain(commands, runs, index + 1)
     }
@@ -226,7 +226,7 @@ export class TableSegment {
         const reading = active.filter((run) => run.hasPendingReads)
         const isWave = reading.length > 0
         if (this.cache.waves === 0 && !this.cache.isValidating && isWave)
-          for (const run of reading) host.predictions?.predict(run, this.cache.prefetch)
+          for (const run of reading) host.predictor?.predict(run, this.cache.prefetch)
         if (mayShare && isWave && this.cache.hasRequestedSelections) {
           mayShare = false
           // Neither the time nor a timeout of the later handlers may affect this one.

@@ -7,7 +7,7 @@
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { type ColumnSchema, unknown } from '../../databases/table-contract.ts'
-import type { PredictedRow } from './declared-table-registry.ts'
+import type { PredictedRow } from './bound-tables.ts'
 
 const standIns = new WeakMap<PredictedRow, Partial<Row>>()
 const samples = [1, new Date('2000-01-01'), false, '00000000-0000-0000-0000-000000000000', '{}'] as const

@@ -10,15 +10,15 @@ import { sortByKey } from './key-order.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import { countEach, selectEach } from '../../databases/sql/selections.ts'
 import { findRowsMax } from './read-arguments.ts'
-import { TableAccess, type ReadCall, rowsIn } from './table-access-base-class.ts'
+import { TableAccess, type ReadCall, rowsIn } from './table-access.ts'
 import { ReadHandle, type TableReader, tooManyRows } from './read-handle.ts'
 import { tablesOf } from './table-handle.ts'
 import type { Batch } from '../../home/contract.ts'
 import type { BoundTable } from './bound-table.ts'
-import { type Binding, idOf } from './declared-table-registry.ts'
+import { type Binding, idOf } from './bound-tables.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { ambiguousNameError, type CheckContext, type Reruns, refuseSeveralPaths } from './doubts.ts'
+import { ambiguousNameError, type CheckContext, type Reruns, refuseSeveralPaths } from './reruns.ts'
 import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
 import { type BlindWrite, MissingRows } from './missing-rows.ts'
 import { ReservedIds } from './reserved-ids.ts'
@@ -94,14 +94,14 @@ export function readHandles(
  *
  * Resolves with a function that checks the run, and then returns what the handler has returned, or throws what it threw.
  */
-export async function runDirectly<T>(
+export async function runUnbatched<T>(
   batch: Batch,
   bindings: readonly Binding[],
   { hasSql, reruns, onWrite }: { readonly hasSql: boolean; readonly reruns: Reruns; readonly onWrite: WriteListener | undefined },
   handler: (tables: object) => Promise<T> | T,
 ): Promise<(context: CheckContext) => Promise<T>> {
   const missingRows = new MissingRows(hasSql || bindings.some(({ table }) => table.schema.readHasEffects === true), reruns.isTrial)
-  const access = new DirectAccess(batch, missingRows, reruns, preparedWaitOf(bindings.map(({ table }) => table)), onWrite)
+  const access = new UnbatchedAccess(batch, missingRows, reruns, preparedWaitOf(bindings.map(({ table }) => table)), onWrite)
   for (const { table } of bindings) if (reruns.locksEarly(table)) access.lockFirst(table)
   access.start(() => handler(tablesOf(bindings, access)))
   const { result, hasFailed } = await access.end.promise
@@ -135,7 +135,7 @@ function mayAffect({ shape, id }: Write, { kind, table, where }: ReadCall): bool
   return kind !== 'get' || id === null || (idOf(table, table.key, where) ?? id) === id
 }
 
-class DirectAccess extends TableAccess {
+class UnbatchedAccess extends TableAccess {
   readonly end = deferred<{ readonly result: unknown; readonly hasFailed: boolean }>()
   /** The statements that the handler does not await. They never reject, because the batch records their failures. */
   readonly statements: Promise<void>[] = []

@@ -8,7 +8,7 @@ import type { Operations, Readiness } from '../../link/contract.ts'
 import type { PartitionView } from '../../link/partition-contract.ts'
 import { checkConnectionLimits } from '../../owner/health/connection-limits.ts'
 import { noServices } from '../../owner/operator-requests.ts'
-import type { Queries } from '../../owner/queries/query-service.ts'
+import type { QueryService } from '../../owner/queries/query-service.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import type { Membership } from '../contract.ts'
 import type { NodePartitions } from '../node-partitions.ts'
@@ -27,7 +27,7 @@ export interface AgentOperationsDependencies {
   readonly router: Router
   readonly problems: PartitionProblems
   /** Returns the agent's own query service, or null if each partition serves its own queries. */
-  readonly queries: () => Queries | null
+  readonly queries: () => QueryService | null
   readonly readiness: () => Readiness
 }
 

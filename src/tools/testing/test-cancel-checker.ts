@@ -1,10 +1,10 @@
 /**
  * Fails a test in which a cancel misses a follow-up in another partition. Unlike the sampler of a running app
- * (`owner/follow-ups/missed-cancels.ts`), it looks up every name, and uses no clock. The test app instead begins no batch
+ * (`owner/follow-ups/cancel-sampler.ts`), it looks up every name, and uses no clock. The test app instead begins no batch
  * during the lookups, so that a follow-up is neither stored nor applied between a cancel and its lookup.
  */
 import type { Finding } from '../../link/doctor-report-contract.ts'
-import { type CancelChecker, type FindNamed, missedCancelFinding, type PlainCancel } from '../../owner/follow-ups/missed-cancels.ts'
+import { type CancelChecker, type FindNamed, missedCancelFinding, type PlainCancel } from '../../owner/follow-ups/cancel-sampler.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
 export class TestCancelChecker implements CancelChecker {

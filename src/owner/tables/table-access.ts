@@ -1,5 +1,5 @@
 /**
- * The base class for one execution of a command's handler, either batched (speculative-handler-run.ts) or alone
+ * The base class for one execution of a command's handler, either batched (speculative-run.ts) or alone
  * (unbatched-access.ts). An execution ends when its handler returns or throws, or when `fail` is called. After that, the
  * promises of the handler's table reads never settle, so code that the handler did not await neither continues nor
  * rejects.

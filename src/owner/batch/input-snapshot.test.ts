@@ -4,7 +4,7 @@ import { z } from 'zod'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { accept, command, defineApp, reject } from '../../entries/index.ts'
 import { createRandom } from '../../std/random.ts'
-import { InputSnapshot, withBorrowedInputs } from './input-snapshots.ts'
+import { InputSnapshot, withBorrowedInputs } from './input-snapshot.ts'
 
 it.each(['rejected', 'failed'])(
   'an input that decide() stores in its state is applied once, when another command of the batch is %s',

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { spellingOf } from './declared-table-registry.ts'
+import { spellingOf } from './bound-tables.ts'
 
 it('spells different bytes and different spatial values differently', () => {
   const values = [Buffer.from([0xfe]), Buffer.from([0xff]), { x: 1, y: 2 }, { x: 1, y: 3 }]

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { TenantCounts } from './tenant-command-counts.ts'
+import { TenantCounts } from './tenant-counts.ts'
 
 test('reports the busiest tenant among many quiet tenants, with its overload and rate-limit refusals', () => {
   const counts = new TenantCounts(() => 0)

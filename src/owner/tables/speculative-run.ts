@@ -16,13 +16,13 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { isDate } from '../../std/date.ts'
 import type { Command } from '../command.ts'
 import type { Fallback } from '../costs/handler-time-accounting.ts'
-import { rowsIn, TableAccess, warnOfLateUse } from './table-access-base-class.ts'
+import { rowsIn, TableAccess, warnOfLateUse } from './table-access.ts'
 import { findRowsMax } from './read-arguments.ts'
-import { Filter } from './selection-filter.ts'
+import { SelectionFilter } from './selection-filter.ts'
 import { withChanges } from './selection-results.ts'
 import { tooManyRows } from './read-handle.ts'
 import { type BoundTable, reliesOnLocks } from './bound-table.ts'
-import { idOf, type PredictedRow } from './declared-table-registry.ts'
+import { idOf, type PredictedRow } from './bound-tables.ts'
 import { type LookupResult, hasUnknown, isSameResult, type Lookup, reservationOf } from './lookups.ts'
 import type { RowCache } from './row-cache.ts'
 import { MissingRows } from './missing-rows.ts'
@@ -165,12 +165,23 @@ export class SpeculativeRun extends TableAccess {
     const { limit } = selection
     // Each of the handler's own writes may take a row out of the list.
     const spare = limit > findRowsMax ? 0 : this.writes.filter(({ shape }) => shape.table === table && shape.method !== 'insert').length
-    const filter = new Filter(table, 'find', spare === 0 ? selection : { ...selection, limit: Math.min(limit + spare, findRowsMax) })
+    const filter = new SelectionFilter(
+      table,
+      'find',
+      spare === 0 ? selection : { ...selection, limit: Math.min(limit + spare, findRowsMax) },
+    )
     return this.#read({ kind: 'find', table, where: {}, filter, id: null, after: this.#lockWave }, limit)
   }
 
   count(table: BoundTable, selection: Selection): Promise<unknown> {
-    return this.#read({ kind: 'count', table, where: {}, filter: new Filter(table, 'count', selection), id: null, after: this.#lockWave })
+    return this.#read({
+      kind: 'count',
+      table,
+      where: {},
+      filter: new SelectionFilter(table, 'count', selection),
+      id: null,
+      after: this.#lockWave,
+    })
   }
 
   nextId(table: BoundTable): Promise<unknown> {
@@ -265,7 +276,7 @@ export class SpeculativeRun extends TableAccess {
       if (found === null && row !== null) this.#recordOwnRow(table, row)
       return row === null ? null : this.#copyOf(table, row)
     }
-    const filter = lookup.filter as Filter
+    const filter = lookup.filter as SelectionFilter
     const stored = found as readonly PredictedRow[] | number
     const result = own.length === 0 ? stored : withChanges(filter, stored, own, limit, (id) => this.#receivedRow(lookup, id))
     if (result === undefined) return this.#fallBack('own-write', table)

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { afterTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqliteQueue } from '../../entries/sqlite.ts'
 import type { NewMessage } from '../../components/queue/contract.ts'
-import { CommandPartition } from './partition.ts'
+import { CommandPartition } from './command-partition.ts'
 
 const message = (id: string): NewMessage => ({
   partition: 0,

@@ -9,7 +9,7 @@ import { collectEvents, type Notes, type NotesOptions, createNotesApp, startForT
 import { entryFor } from '../../../test/support/commands.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../entries/index.ts'
-import { SuspectGroups } from './suspects.ts'
+import { SuspectGroups } from './suspect-groups.ts'
 
 const killer = 13
 const limits = { retries: 1, retryBaseMs: 1, retryMaxMs: 1, batchCommandsMax: 4, memoryCommandsMax: 16 }

@@ -8,7 +8,7 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { Lookup } from './lookups.ts'
-import type { SpeculativeRun } from './speculative-handler-run.ts'
+import type { SpeculativeRun } from './speculative-run.ts'
 
 type Source = (submitted: unknown) => unknown
 
@@ -37,7 +37,7 @@ function sourcesOf(value: unknown, object: unknown, depth: number): Source[] {
 const mayPrefetch = ({ catalog, schema, isWritable, isSerializable, spansDatabases }: BoundTable): boolean =>
   catalog.prefetches === true && isWritable && !isSerializable && !spansDatabases && schema.hasRowSecurity !== true
 
-export class Predictions {
+export class PrefetchPredictor {
   readonly #samples = new Map<unknown, Sample>()
 
   /** Takes a run whose result counts as the next sample of its command. */
@@ -69,7 +69,7 @@ export class Predictions {
   }
 }
 
-const byTables = new WeakMap<object, Predictions>()
+const byTables = new WeakMap<object, PrefetchPredictor>()
 
 /** The predictions last as long as the `BoundTables` that they refer to, which a failed segment does not leave. */
-export const predictionsOf = (tables: object): Predictions => entryOf(byTables, tables, () => new Predictions())
+export const predictorOf = (tables: object): PrefetchPredictor => entryOf(byTables, tables, () => new PrefetchPredictor())

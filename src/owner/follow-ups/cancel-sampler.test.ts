@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { NamedFollowUp } from '../../link/partition-contract.ts'
 import { listen } from '../../std/diagnostics.ts'
-import { CancelSampler, type FindNamed, type PlainCancel } from './missed-cancels.ts'
+import { CancelSampler, type FindNamed, type PlainCancel } from './cancel-sampler.ts'
 
 const cancel: PlainCancel = { command: 'pay', tenant: 'a', isByTenant: false, partition: 0, names: ['hold:1'] }
 const timer: NamedFollowUp = { command: 'release', tenant: 'a', isByTenant: false, partition: 1, routingValue: '1', ageMs: 500 }
