@@ -61,7 +61,7 @@ export interface InsertOptions {
 }
 
 export interface UpsertOptions {
-  /** The columns whose values are added to the values of an existing row, instead of replacing them. */
+  /** The columns whose values are added to those of an existing row, instead of replacing them. */
   readonly add?: readonly string[] | undefined
   /** The columns that are written only when a new row is inserted, such as `created_at`. Primary key columns are always insert-only. */
   readonly insertOnly?: readonly string[] | undefined

@@ -6,29 +6,23 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { fieldOf, textFieldOf } from '../std/errors/thrown-values.ts'
 import type { Database } from './contract.ts'
 
-/**
- * The error codes with which PostgreSQL and MySQL report that the server or an account has reached its limit of
- * connections or statements.
- */
+/** PostgreSQL's and MySQL's codes for a server or an account that has reached its limit of connections or statements. */
 const outOfConnectionsCodes: readonly unknown[] = ['53300', 1040, 1203, 1226]
 const deadlockCodes: readonly unknown[] = ['40P01', 1213, 1614]
 
-/** A database call that a handler made, with its arguments. A statement from a query builder is represented as a call to `sql`. */
+/** A statement from a query builder is represented as a call to `sql`. */
 export interface HandlerCall {
   readonly method: Exclude<keyof Database, 'run'>
   readonly args: readonly unknown[]
 }
 
 /**
- * Maps the error of a refused statement, or of a conflict with another transaction, to the call that failed. The call is
- * stored separately, because errors reach logs and callers, and must not contain the call's values.
+ * The call behind a refused statement or a conflict. It is stored separately, because errors reach logs and callers,
+ * and must not contain the call's values.
  */
 export const failedCalls = new WeakMap<HeadraceError, HandlerCall>()
 
-/**
- * The errors that occurred while a transaction branch was beginning. A handler's first statement fails with such an
- * error, although the statement was never sent.
- */
+/** The errors of a branch's beginning. A handler's first statement fails with such an error, although it was never sent. */
 export const failedBegins = new WeakSet<HeadraceError>()
 
 /**
@@ -56,21 +50,17 @@ export function isConnectionRejected({ code, details }: HeadraceError): boolean 
   return details?.['connecting'] === true && (code === 'engine-refused' || code === 'engine-failed' || code === 'sql-failed')
 }
 
-/** Returns true if the server reported that a connection or statement limit has been reached. */
 export function isOutOfConnections(error: unknown): boolean {
   return HeadraceError.is(error) && outOfConnectionsCodes.includes(error.details?.['errno'] ?? error.details?.['sqlState'])
 }
 
-/** Returns the name of the database if the error, or one of its causes, says that the server is read-only. Otherwise returns null. */
+/** Returns the name of the database if the error, or one of its causes, says that the server is read-only. */
 export function readOnlyDatabase(error: unknown): string | null {
   if (!HeadraceError.is(error)) return null
   return error.details?.['readOnly'] === true ? String(error.details['database']) : readOnlyDatabase(error.cause)
 }
 
-/**
- * Returns true if a write was refused because the transaction is read-only. Either the server or an earlier statement
- * of the transaction may have made it read-only.
- */
+/** Either the server or an earlier statement may have made the transaction read-only. */
 export function isReadOnlyTransactionError({ details }: HeadraceError): boolean {
   return details?.['readOnly'] === true && details['sqlState'] === '25006'
 }
@@ -91,18 +81,15 @@ export function exceedsEngineLimit({ details }: HeadraceError): boolean {
 /** Describes an error in which a database refused the data of a statement, and would refuse the same data again. */
 export interface Violation {
   readonly error: HeadraceError
-  /** All names of the violated constraint, with the usual name first. Empty if the error is about a value that does not fit its column. */
+  /** All names of the constraint, with the usual name first. Empty if a value does not fit its column. */
   readonly names: readonly string[]
   /** The duplicate or missing key value, as the server prints it. Null if the server does not report the value. */
   readonly value: string | null
-  /**
-   * True if a concurrent transaction may have caused the constraint violation. False for SQLite, which allows only one
-   * writer at a time.
-   */
+  /** True if a concurrent transaction may be the cause. False for SQLite, which allows only one writer at a time. */
   readonly mayBeRace: boolean
 }
 
-/** Returns the violation that an error describes, or null if the error is not about refused data. */
+/** Returns null if the error is not about refused data. */
 export function violationOf(error: unknown): Violation | null {
   if (!HeadraceError.is(error) || error.code !== 'sql-failed') return null
   const { violated: names, sqliteCode } = error.details ?? {}
@@ -113,10 +100,7 @@ export function violationOf(error: unknown): Violation | null {
   return { error, names, value: keyMatch?.[1] ?? null, mayBeRace: sqliteCode === undefined }
 }
 
-/**
- * Returns true if the server aborted a transaction because another transaction changed data that it had read. This
- * happens at isolation levels above 'read committed'.
- */
+/** Above 'read committed', the server aborts a transaction if another transaction has changed data that it had read. */
 export function isSnapshotConflict({ code, details }: HeadraceError): boolean {
   // MySQL uses SQLSTATE 40001 for deadlocks, so check its error number instead.
   return code === 'sql-conflict' && (details?.['errno'] === undefined ? details?.['sqlState'] === '40001' : details['errno'] === 1020)
@@ -130,10 +114,7 @@ export function isCatalogConflict(error: unknown): boolean {
     : error.code === 'sql-conflict' && error.details?.['sqlState'] === '22P02'
 }
 
-/**
- * Returns true if a commit timed out waiting for a lock on a row in one of the app's tables. For example, a deferred
- * foreign key waits for its parent row.
- */
+/** A commit may time out on a row of the app, for example if a deferred foreign key waits for its parent row. */
 export function isLockedAtCommit({ code, details }: HeadraceError): boolean {
   const table = details?.['lockedTable']
   return code === 'sql-busy' && typeof table === 'string' && !table.startsWith('headrace_')

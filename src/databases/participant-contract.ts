@@ -17,15 +17,12 @@
 import type { ConnectionBudget } from '../connections/connection-budget.ts'
 import type { Database, DatabaseHandle, ReadDatabase } from './contract.ts'
 
-/**
- * The format of a global transaction id (gid): at most 60 lowercase letters, digits and underscores. The format is
- * strict because a gid is interpolated into statements that accept no parameters.
- */
+/** The format is strict, because a gid is interpolated into statements that accept no parameters. */
 export const gidPattern = /^[a-z0-9_]{1,60}$/
 
 /**
- * A partition number, and the epoch under which a transaction writes for that partition. A participant refuses the
- * write if it has seen a higher epoch for the same partition and deployment.
+ * The epoch under which a transaction writes for a partition. A participant refuses the write if it has seen a higher
+ * epoch for the same partition and deployment.
  */
 export interface PartitionEpoch {
   /** The deployment that the partition belongs to. Deployments that share a database have independent epochs. */
@@ -146,10 +143,7 @@ export interface Branch {
 
 export interface PreparedBranch {
   readonly gid: string
-  /**
-   * When the branch was prepared, in milliseconds since 1970 by the engine's clock. Null if the engine does not report
-   * the time. Only informational.
-   */
+  /** When the branch was prepared, in milliseconds since 1970 by the engine's clock, or null if unknown. Only informational. */
   readonly preparedAt: number | null
 }
 
@@ -168,7 +162,6 @@ export interface Finding {
   readonly allowsStart?: boolean
 }
 
-/** Returns true if an app must not start on a database that has this finding. */
 export const preventsStart = ({ level, allowsStart }: Finding): boolean => level === 'error' && allowsStart !== true
 
 /** The locked table or row that a statement waited for. */
@@ -285,13 +278,10 @@ export interface Participant {
    */
   terminateOlderOwners?(epoch: PartitionEpoch): Promise<void>
 
-  /**
-   * Returns the SQL that creates or upgrades Headrace's tables in this database, followed by the user's `schema`. The
-   * SQL is safe to run again.
-   */
+  /** Returns idempotent SQL that creates or upgrades Headrace's tables in this database, followed by the user's `schema`. */
   migration(): string
   migrate(): Promise<void>
-  /** Moves Headrace's tables to this schema, where `migrate` and `check` then expect them. Returns messages that describe what was done. */
+  /** Moves Headrace's tables to this schema, where `migrate` and `check` then expect them. Returns messages on what was done. */
   move?(schema: string): Promise<string[]>
   /**
    * Checks connectivity, privileges, settings and tables, to report problems before they cause failures. Errors come
@@ -319,10 +309,7 @@ export interface Participant {
   close(): Promise<void>
 }
 
-/**
- * A store for commit and abort decisions. Every participant with `canDecide` is such a store, and a log outside the
- * databases can be one too.
- */
+/** A store for decisions. Every participant with `canDecide` is one, and a log outside the databases can be one too. */
 export type DecisionLog = Pick<Participant, 'name' | 'decision' | 'decideAbort' | 'decisions' | 'forget'> & {
   /**
    * Implemented by a decision store that can write the commit decision itself, so that a commit needs no `decide`
@@ -348,10 +335,7 @@ export interface ConnectOptions {
   readonly budget?: ConnectionBudget | undefined
   /** The maximum number of concurrent branches. Default: the size of the database's connection pool. */
   readonly branchesMax?: number | undefined
-  /**
-   * How long the caller may leave a branch idle between statements, in milliseconds. If the server's idle timeout is
-   * lower, it is raised to this value.
-   */
+  /** How long the caller may leave a branch idle, in milliseconds. A lower idle timeout of the server is raised to this value. */
   readonly idleMsMin?: number | undefined
   /** The name of the app. Migrations and checks use it to distinguish the app's tables from those of other apps. */
   readonly app?: string | undefined

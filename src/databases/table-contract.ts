@@ -38,17 +38,11 @@ export interface ValueType {
   readonly coerce?: (value: NonNull) => NonNull
   /** True if the values are numbers that are read as strings. */
   readonly isDecimal?: boolean
-  /**
-   * Functions that predict the result of adding to a column of this type. Defined only for exact numbers, such as
-   * integers and decimals.
-   */
+  /** Predicts the result of adding to the column. Defined only for exact numbers, such as integers and decimals. */
   readonly arithmetic?: {
     /** Converts an amount that is added to the column, in the same way that `store` converts a new value of the column. */
     amount(value: NonNull): NonNull | typeof unknown
-    /**
-     * Adds two numbers, each a column value or an increment that has already been converted to the column's type (by
-     * `store` or `amount`). The sum may be out of the column's range.
-     */
+    /** Adds two results of `store` or `amount`. The sum may be out of the column's range. */
     sum(a: NonNull, b: NonNull): NonNull
   }
 }
@@ -56,10 +50,7 @@ export interface ValueType {
 export interface ColumnSchema {
   readonly name: string
   readonly type: ValueType
-  /**
-   * Predicts the value that the database stores if `value` is written to the column. Unlike `type.store`, also returns
-   * `unknown` for a value that violates NOT NULL or a `>= 0` check constraint.
-   */
+  /** Unlike `type.store`, also returns `unknown` for a value that violates NOT NULL or a `>= 0` check. */
   store(value: SqlValue): Predicted
   /** The value that the column gets when a row is inserted without it. */
   readonly defaultValue: Predicted
@@ -69,12 +60,9 @@ export interface ColumnSchema {
   readonly readsClock: boolean
   /** True if the database may set the column in any write, as it does for a generated column. */
   readonly isComputed: boolean
-  /** True if only a new row can get a value for the column, as with `generated always as identity`. An update ignores the value. */
+  /** True if only a new row can get a value, as with `generated always as identity`. An update ignores the value. */
   readonly isInsertOnly: boolean
-  /**
-   * True if a check constraint or another expression reads the column. The database must then receive every
-   * intermediate value of the column.
-   */
+  /** True if a check or another expression reads the column. The database must then receive every intermediate value. */
   readonly isChecked: boolean
   /** True if the column is part of a unique index or a foreign key, so that changing it affects other rows. */
   readonly isRelated: boolean
@@ -139,10 +127,7 @@ export interface TableSchema {
   readonly timeDefaults?: readonly TimeDefault[]
   /** True if `default now()` gives all statements of a transaction the same time. */
   readonly hasTransactionClock?: boolean
-  /**
-   * The reason why a write may do more than store its row, or null if a write has no side effects. The text completes a
-   * sentence about the table, for example 'has triggers'.
-   */
+  /** Why a write may do more than store its row, or null. It completes a sentence about the table, such as 'has triggers'. */
   readonly sideEffects: string | null
   /**
    * The writes that a foreign key carries on to the rows that reference this table: deletes, and updates of the listed
@@ -165,10 +150,7 @@ export interface TableSchema {
   readonly isLockable?: boolean
   /** Set if an upsert that changes no column locks its row only with the option `locksRows`. False if that option may fail. */
   readonly upsertMayLock?: boolean
-  /**
-   * Maps a column to the sequence that generates its values. Null if the engine has no sequences, and continues from
-   * the highest value instead.
-   */
+  /** The sequence of each column. Null if the engine has no sequences, and continues from the highest value instead. */
   readonly sequences: ReadonlyMap<string, string> | null
   /** The column that an engine without sequences numbers itself, if a new row has no value for it. */
   readonly autoIncrement?: string | undefined

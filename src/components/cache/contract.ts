@@ -2,8 +2,9 @@
  * The interfaces that the cache requires from a shared store (L2) and from the bus between processes.
  *
  * Every key has a *version floor*: the lowest version that a cached value of the key may have. A floor never decreases.
- * A store keeps the value, version, floor and load lease of a key together, so that they can only be lost together. A
- * loader that has lost its lease cannot store its value, and a value below the floor is never a hit.
+ * A *lease* is the right to load a key's value. A store keeps the value, version, floor and lease of a key together, so
+ * that they can only be lost together. A loader that has lost its lease cannot store its value, and a value below the
+ * floor is never a hit.
  *
  * The cache sets a timeout on every call, and ignores late responses. A driver must reject a call immediately if it has
  * no connection, and must retain nothing of a call whose caller has stopped waiting.
@@ -37,10 +38,7 @@ export interface LeaseRequest {
   readonly minVersion: number
   /** How long the lease lasts unless it is extended, in milliseconds. */
   readonly leaseMs: number
-  /**
-   * If true, the lease to load the key's value is acquired even if the stored value is a cache hit. Used to refresh a
-   * value before it expires.
-   */
+  /** If true, the lease is acquired even if the stored value is a hit. Used to refresh a value before it expires. */
   readonly refresh: boolean
   /** How long a version floor is retained after it was last raised, in milliseconds. Default: `floorKeepMsDefault`. */
   readonly floorKeepMs?: number
@@ -54,10 +52,7 @@ export interface LeaseRequest {
 export type LeaseAnswer =
   /** Another caller has stored a value for the key in the meantime. */
   | { readonly state: 'hit'; readonly read: StoreRead }
-  /**
-   * The caller has acquired the lease that allows it to load the key's value. It loads the value, and stores it by
-   * calling `fill` with `token`.
-   */
+  /** The caller has the lease. It loads the value, and stores it by calling `fill` with `token`. */
   | { readonly state: 'leased'; readonly token: string; readonly read: StoreRead }
   /**
    * Another caller is loading the value. `filled` resolves when that caller has stored the value or given up, or after
@@ -67,10 +62,7 @@ export type LeaseAnswer =
 
 export interface FillRequest {
   readonly key: string
-  /**
-   * The token of the lease under which the value was loaded. Null if the caller sets the value directly, which ends any
-   * existing load lease.
-   */
+  /** The token of the lease. Null if the caller sets the value directly, which ends any existing lease. */
   readonly token: string | null
   /** The version of the value. If null, the value gets the key's current version floor as its version. */
   readonly version: number | null
@@ -111,8 +103,9 @@ export interface Change {
 }
 
 /**
- * The invalidation state of a cache tag. A tagged entry is a hit only if the tag's `stamp` has not changed since the
- * entry was loaded, and the entry's version is at least `floor`.
+ * The invalidation state of a tag. Its `stamp` changes whenever the tag is invalidated without a version. A tagged
+ * entry is a hit only if the tag's `stamp` has not changed since the entry was loaded, and the entry's version is at
+ * least `floor`.
  */
 export interface TagMark {
   readonly stamp: string
@@ -131,30 +124,23 @@ export interface CacheStore {
   readonly bodyBytesMax: number
   /** Reads one key. Returns `emptyRead` if the key does not exist. */
   read(key: string): Promise<StoreRead>
-  /** Requests the lease that allows the caller to load a key's value. */
+  /** Requests the lease of a key. */
   lease(request: LeaseRequest): Promise<LeaseAnswer>
-  /** Extends the lease that allows the caller to load a key's value. Returns false if the lease has been lost. */
+  /** Extends the lease. Returns false if the lease has been lost. */
   extend(key: string, token: string, leaseMs: number): Promise<boolean>
-  /**
-   * Stores a loaded value in the cache and wakes the callers that wait for it. The value is not stored if it is below
-   * the version floor, or if the lease for loading it has been lost.
-   */
+  /** Stores a value and wakes the callers that wait for it, unless the value is below the floor or the lease was lost. */
   fill(request: FillRequest): Promise<FillAnswer>
-  /** Releases the lease for loading a cache key's value, without storing a value. Wakes the callers that wait for the value. */
+  /** Releases the lease without storing a value, and wakes the callers that wait for the value. */
   release(key: string, token: string): Promise<void>
   /** Applies invalidations, and resolves when all of them have taken effect. An invalidation with a version is idempotent. */
   change(changes: readonly Change[], floorKeepMs: number): Promise<void>
-  /**
-   * Returns the invalidation state of a cache tag. An unknown tag is initialized with the given `stamp`, a string that
-   * changes whenever the tag is invalidated without a version.
-   */
+  /** Returns the state of a tag. An unknown tag is initialized with `stamp`. */
   mark(tag: string, stamp: string): Promise<TagMark>
   /** Stores a short text under a name, unless that name already has a text. Returns the text that is stored afterwards. */
   claim(name: string, text: string): Promise<string>
   close(): Promise<void>
 }
 
-/** The invalidations that one node sends to the other nodes. */
 export interface BusMessage {
   readonly namespace: string
   readonly changes: readonly Change[]
@@ -168,13 +154,13 @@ export interface BusMessage {
  */
 export interface CacheBus {
   readonly name: string
-  /** The longest time that a dead or paused node can delay a node that publishes cache invalidations, in milliseconds. */
+  /** The longest time that a dead or paused node can delay a publisher, in milliseconds. */
   readonly trustMs: number
-  /** Joins the cache's invalidation bus, and keeps retrying if that fails. The returned promise reports the result of the first attempt. */
+  /** Joins the bus, and keeps retrying if that fails. The promise reports the result of the first attempt. */
   join(listener: BusListener): Promise<void>
   /**
-   * Returns the time, on the clock of `performance.now()`, until which this node is guaranteed to miss no cache
-   * invalidation. Returns 0 while disconnected. The time moves earlier if the machine is suspended.
+   * Returns the time, on the clock of `performance.now()`, until which this node is guaranteed to miss no invalidation.
+   * Returns 0 while disconnected. The time moves earlier if the machine is suspended.
    */
   trustedUntil(): number
   /**
@@ -187,14 +173,13 @@ export interface CacheBus {
 
 export interface BusListener {
   /**
-   * True if nodes must not miss any cache invalidation while they hold a lease from the invalidation bus. The bus may
-   * lose track of which nodes hold such leases. Only if `strict` is true does `publish` then also wait until those
-   * leases have expired.
+   * True if a node must not miss any invalidation while it has trust. The bus may lose track of which nodes have trust.
+   * Only if `strict` is true does `publish` then also wait until their trust has expired.
    */
   readonly strict?: boolean
   /** Applies a message from another node. The message must have taken full effect when this method returns. */
   apply(message: BusMessage): void
-  /** Called when the node loses contact with the cache's invalidation bus. From then on, the node may miss messages. */
+  /** Called when the node loses contact with the bus. From then on, the node may miss messages. */
   lost(reason: string): void
   /** Called when the node connects or reconnects to the bus. `missed` is true if the node may have missed messages. */
   regained(missed: boolean): void

@@ -19,7 +19,7 @@ export class CacheCore {
   readonly random: () => number
   readonly l1: boolean
   readonly bus: CacheBus | null
-  /** True if the in-process tier (L1) may be used only while the invalidation bus is connected. */
+  /** True if L1 may be used only while the bus is connected. */
   readonly bypass: boolean
   readonly pool: S3Fifo<Entry>
   readonly hotKeys: HotKeys | null
@@ -34,7 +34,6 @@ export class CacheCore {
     this.bypass = this.bus !== null && options.whenBusLost === 'bypass'
     this.now = options.now ?? (() => performance.now())
     const coarseClock = new CoarseClock(this.now)
-    // If the user supplied a clock, every hit reads that clock directly, without caching the time.
     this.coarseNow = options.now !== undefined ? this.now : () => coarseClock.now()
     this.random = options.random ?? Math.random
     this.hotKeys = this.limits.hotKeysMax === 0 ? null : new HotKeys(this.limits.hotKeysMax)
@@ -48,23 +47,17 @@ export class CacheCore {
     return new HeadraceError('cache-closed', `The cache '${this.name}' is closed.`)
   }
 
-  /** Returns true if the invalidation bus currently guarantees that this process has missed no message. */
+  /** Returns true if the bus currently guarantees that this process has missed no message. */
   isBusConnected(): boolean {
     return this.bus !== null && performance.now() < this.bus.trustedUntil()
   }
 
-  /**
-   * Returns true if this process may currently rely on its local cache state: the L1 entries, the in-flight loads, and
-   * each namespace's era, a token that `clear()` changes (see `l2/namespace-eras.ts`).
-   */
+  /** Returns true if this process may currently rely on its L1 entries, its in-flight loads and each namespace's era. */
   isTrusted(): boolean {
     return !this.bypass || this.isBusConnected()
   }
 
-  /**
-   * Returns an error if the cache is closed, or if a new load would exceed `loadsMax` or a new waiting get would exceed
-   * `waitersMax`. Otherwise returns null.
-   */
+  /** Returns the error that refuses a waiting get, or null if the get is admitted. */
   admit(startsLoad: boolean): HeadraceError | null {
     if (this.lifetime.isClosed) return this.closedError()
     const { waitersMax } = this.limits
@@ -77,7 +70,6 @@ export class CacheCore {
     return null
   }
 
-  /** Returns a 'cache-busy' error if a new load would exceed `loadsMax`. Otherwise returns null. */
   admitLoad(): HeadraceError | null {
     const { loadsMax } = this.limits
     if (this.stats.loading < loadsMax) return null

@@ -13,17 +13,11 @@ interface CopyStep {
   fill(copy: object, copies: readonly object[]): void
 }
 
-/**
- * A wrapper that the cache stores in place of a mutable value, and that creates copies of the value on demand. It holds
- * a private copy, so the caller that supplied the value may also modify the original.
- */
+/** Stored in place of a mutable value. It holds a private copy, so the caller that supplied the value may modify the original. */
 export class DefensiveCopies {
   readonly #steps: readonly CopyStep[]
 
-  /**
-   * If a caller could modify the cached value, wraps it in an object that makes a copy for each caller. Returns an
-   * immutable value unchanged.
-   */
+  /** Wraps a value that a caller could modify. Returns an immutable value unchanged. */
   static of(value: unknown): unknown {
     if (!isObject(value) || value instanceof DefensiveCopies) return value
     const mutable = findMutableObjects(value)
@@ -43,7 +37,7 @@ export class DefensiveCopies {
   }
 }
 
-/** Converts a stored value into the value that one caller receives: a new copy if the value is mutable, otherwise the shared value. */
+/** Returns what one caller receives for a stored value: a new copy if the value is mutable, otherwise the shared value. */
 export const valueForReader = (stored: unknown): unknown => (stored instanceof DefensiveCopies ? stored.createCopy() : stored)
 
 const isObject = (value: unknown): value is object => typeof value === 'object' && value !== null
@@ -64,7 +58,7 @@ export const isBytes = (object: object): object is Bytes => ArrayBuffer.isView(o
 const isBuiltIn = (object: object): boolean =>
   isBytes(object) || ((types.isDate(object) || types.isMap(object) || types.isSet(object)) && prototypeDepth(object) === 2)
 
-/** Returns the values that an object contains. For a Map, each key is followed by its value. */
+/** For a Map, each key is followed by its value. */
 export function itemsOf(object: object): readonly unknown[] {
   if (Array.isArray(object)) return object
   if (types.isMap(object)) return [...object].flat()
@@ -133,9 +127,7 @@ function plainStep(object: object, indexes: ReadonlyMap<unknown, number>): CopyS
     const index = indexes.get(template[name])
     if (index === undefined) continue
     links.push({ name, index })
-    // `template` is a shallow copy of a cached object, from which the callers' copies are made. This property refers to a nested
-    // object that is copied separately. Clear the property, so that the original nested object does not stay in memory in
-    // addition to its copy.
+    // The nested object is copied separately. Clear the property, so that the original does not stay in memory too.
     template[name] = null
   }
   return {

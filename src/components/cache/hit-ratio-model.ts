@@ -18,7 +18,6 @@
  */
 
 export interface DrawnKey {
-  /** The number of times that the key was read. */
   readonly reads: number
   /** The number of times that a write invalidated the key. This may be a fraction if only the total for all keys is known. */
   readonly falls: number
@@ -31,7 +30,6 @@ export interface CacheRun {
   readonly loadMs: number
   /** The share of the keys that are already cached when the load test begins. */
   readonly warmShare: number
-  /** The number of entries that the cache can hold. */
   readonly capacity: number
   readonly ttlMs: number
 }

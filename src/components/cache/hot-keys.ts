@@ -15,18 +15,14 @@ export interface HotKey {
 /** On average, one in this many gets is sampled. */
 export const sampleEvery = 64
 
-/** The request counts of all tracked cache keys are halved when the total of sampled gets reaches this number. */
 const halveAfter = 65_536
 
 export class HotKeys {
   readonly #max: number
-  /** Maps a cache namespace and a key to the array index of that key's name (in `#names`) and request count (in `#counts`). */
+  /** Maps a namespace and a key to the key's index in `#names` and `#counts`. */
   readonly #indexes = new Map<string, Map<string, number>>()
   readonly #names: { readonly namespace: string; readonly key: string }[] = []
-  /**
-   * The request count of each tracked cache key. The counts are in a separate typed array so that they are fast to
-   * scan. They are scanned for the lowest count whenever a sampled request is for a key that is not tracked yet.
-   */
+  /** A separate typed array is fast to scan for the lowest count, which happens whenever an untracked key is sampled. */
   readonly #counts: Uint32Array
   #total = 0
 
@@ -46,7 +42,6 @@ export class HotKeys {
     if (++this.#total >= halveAfter) this.#halve()
   }
 
-  /** Returns the tracked keys, the most frequently requested key first. */
   top(count = this.#max): HotKey[] {
     return this.#names
       .map((name, index) => ({ ...name, share: (this.#counts[index] as number) / Math.max(this.#total, 1) }))
@@ -55,10 +50,7 @@ export class HotKeys {
       .slice(0, count)
   }
 
-  /**
-   * Starts counting the gets of a new key in a free counter. If no counter is free, the new key replaces the key with
-   * the lowest count, and inherits that count.
-   */
+  /** If no counter is free, the new key replaces the key with the lowest count, and inherits that count. */
   #track(indexes: Map<string, number>, namespace: string, key: string): number {
     let index = this.#names.length
     if (index === this.#max) {

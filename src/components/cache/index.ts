@@ -1,7 +1,4 @@
-/**
- * `headrace/cache`: a cache with up to three tiers. It never serves a value below its key's version floor, the lowest
- * version that is still valid.
- */
+/** `headrace/cache`: a cache with up to three tiers. It never serves a value below its key's version floor. */
 export { type Cache, createCache } from './cache.ts'
 export type { HotKey } from './hot-keys.ts'
 export { type Cached, cached, type Load, type LoadContext, type LoadMany, type LoadManyContext } from './loading/load-context.ts'

@@ -1,6 +1,6 @@
 /**
  * The in-process state of a cache namespace: its entries in the in-process tier (L1), its version floors, its tags and
- * its in-flight loads. A version floor is the lowest version that a cached value may have.
+ * its in-flight loads.
  *
  * Invariant: if `holds` returns true for an entry, the entry is at or above the version floors of its key and of its
  * tags. The entry was also loaded after every invalidation of that key and those tags that this process has applied.
@@ -22,7 +22,6 @@ export class LocalState {
   readonly floors: VersionFloors
   readonly tags: Tags
   readonly flights = new InFlightLoads()
-  /** The number of times that `flush` has emptied this namespace's in-process state. */
   flushes = 0
   readonly #core: CacheCore
   readonly #freeze: boolean
@@ -31,9 +30,8 @@ export class LocalState {
   readonly #seed: number
 
   /**
-   * If `keepBelow` is true, cache entries below their version floor are retained, because a `get` may accept them as
-   * stale values. Each cache tag has a stamp, a value that changes when the tag is invalidated. If `sharedTags` is
-   * true, the stamps are assigned by a shared store.
+   * If `keepBelow` is true, entries below their floor are retained, because a `get` may accept them as stale values. If
+   * `sharedTags` is true, a shared store assigns the stamps of tags.
    */
   constructor(
     namespace: string,
@@ -55,10 +53,7 @@ export class LocalState {
     return entry.belowSince === 0 && (entry.seals === null || areTagsValid(entry.seals, entry.version))
   }
 
-  /**
-   * Returns the cache entry as a stale value. Returns null if one of the entry's tags was invalidated without a
-   * version, because that forbids serving the entry even as stale.
-   */
+  /** Returns null if one of the entry's tags was invalidated without a version, which forbids serving it even as stale. */
   staleOf(entry: Entry, now: number): StaleValue | null {
     let belowSince = entry.belowSince
     if (entry.seals !== null && belowSince === 0 && !areTagsValid(entry.seals, entry.version)) {
@@ -69,12 +64,12 @@ export class LocalState {
     return { value: entry.value, version: entry.version, freshUntil: entry.freshUntil, belowSince, seals: entry.seals, isKept: true }
   }
 
-  /** Returns the minimum version that a load must return if it starts now: the highest version floor of the key and its tags. */
+  /** Returns the minimum version for a load that starts now: the highest floor of the key and its tags. */
   floorOf(key: string, snapshots: readonly TagSnapshot[]): number {
     return Math.max(this.floors.get(key), highestTagFloor(snapshots))
   }
 
-  /** Returns true if the result of an in-flight load may still be stored, because no invalidation has made it outdated. */
+  /** Returns true if no invalidation has made the result of the load outdated. */
   storable(flight: Flight, version: number, snapshots: readonly TagSnapshot[]): boolean {
     return (
       !flight.cut &&
@@ -86,9 +81,9 @@ export class LocalState {
   }
 
   /**
-   * Stores a value in the in-process tier (L1), unless L1 has a valid, fresh entry with a higher version. An expired
-   * entry is always replaced. Its database row may have been deleted, and the new value then has no version and could
-   * never pass the version check.
+   * Stores a value in L1, unless L1 has a valid, fresh entry with a higher version. An expired entry is always
+   * replaced. Its database row may have been deleted, and the new value then has no version and could never pass the
+   * version check.
    *
    * `force` skips the version check. It is for a value that the caller sets without a version, or that the shared store
    * has accepted.
@@ -143,7 +138,6 @@ export class LocalState {
     this.forget(key)
   }
 
-  /** Removes the value of a key from the in-process tier (L1). */
   forget(key: string): void {
     const entry = this.index.get(key)
     if (entry !== undefined) this.drop(entry)
@@ -154,10 +148,7 @@ export class LocalState {
     this.index.delete(entry.key)
   }
 
-  /**
-   * Returns snapshots of the invalidation state of these cache tags, as this process knows it. Used when no shared
-   * store can be queried.
-   */
+  /** Returns snapshots of these tags as this process knows them. Used when no shared store can be queried. */
   seal(tags: readonly string[]): readonly TagSnapshot[] {
     if (tags.length === 0) return noSnapshots
     const snapshots = this.tags.sealed(tags)

@@ -90,8 +90,7 @@ export class Namespace {
         this.#countHit(entry)
         return Promise.resolve(entry.value as T)
       }
-      // A call with an unknown option is treated as a cache miss, because the code that handles misses validates the options and
-      // rejects the call.
+      // A call with an unknown option is treated as a miss, because only the path of a miss validates the options.
       if (this.#canServe(entry, options, now) && (options === undefined || findUnknownName(options, getNames) === undefined)) {
         this.#countHit(entry)
         if (now >= entry.calmUntil) this.#refreshEarly(entry, load, options, now)
@@ -163,8 +162,8 @@ export class Namespace {
     const change: Change = { kind: 'key', name: key, version: version ?? null }
     const changes = this.#shared?.orderAfterSets(change)?.changes ?? [change]
     for (const each of changes) this.#local.apply(each)
-    // The value is outdated and is not stored. Still send the invalidation, because the call that raised the version floor may
-    // not have notified all nodes yet.
+    // The value is outdated. Still send the invalidation, because the call that raised the floor may not have notified
+    // all nodes yet.
     if (version !== undefined && version < this.#local.floors.get(key)) return this.#tiers.deliver(this.#local, [change])
     const freshMs = ttlOf(value, { ttlMs, negativeTtlMs: this.#settings.negativeTtlMs })
     if (this.#shared === null) {
@@ -177,8 +176,7 @@ export class Namespace {
       )
       return this.#tiers.deliver(this.#local, [change])
     }
-    // Track this cache `set` like an in-flight load, so that an invalidation that arrives in the meantime keeps the value out of
-    // the in-process tier (L1).
+    // Track the `set` like a load, so that an invalidation that arrives in the meantime keeps the value out of L1.
     const flight = this.#local.flights.watch(key, tags, this.#core)
     let current: LoadResult | null = null
     try {
@@ -217,10 +215,7 @@ export class Namespace {
     return this.#change([{ kind: 'tag', name: allKeysTag, version: null }])
   }
 
-  /**
-   * Applies several cache invalidations together. Sends one message to the shared store, and one message to the bus
-   * that notifies other nodes.
-   */
+  /** Applies several invalidations together, with one message to the shared store and one message to the bus. */
   async change(changes: readonly Change[]): Promise<void> {
     for (const { kind, name, version } of changes) {
       checkKey(kind, name)
@@ -259,7 +254,6 @@ export class Namespace {
     this.#local.put(key, this.#shared === null ? timed : this.#shared.limitL1Ttl(timed), this.#settings.earlyRefresh, force)
   }
 
-  /** Returns true if this L1 entry may be returned as a cache hit. */
   #canServe(entry: Entry, options: GetOptions | undefined, now: number): boolean {
     return (
       now < entry.freshUntil &&
@@ -289,10 +283,6 @@ export class Namespace {
     if (this.#missHandler.start(entry.key, { load }, settings, 'refresh') instanceof Flight) this.#core.stats.early++
   }
 
-  /**
-   * Handles a get for which L1 has no fresh value. Joins the in-flight load of the key or starts a new load, and
-   * returns a stale value if the settings allow it.
-   */
   #handleMiss(key: string, loader: Loader, options: GetOptions | undefined): Promise<unknown> {
     const { stats, now: clock } = this.#core
     let settings: Settings
@@ -339,10 +329,8 @@ export class Namespace {
   }
 }
 
-/** The maximum number of keys in one `getMany` call. */
 const manyKeysMax = 10_000
 
-/** The maximum number of distinct keys and tags that one namespace warns about. */
 const warningsMax = 10
 
 /**
@@ -352,10 +340,7 @@ const warningsMax = 10
 class WildcardWarnings {
   readonly #warned = new Set<string>()
 
-  /**
-   * Warns if an invalidated key or tag looks like a wildcard pattern. Call this before the invalidation is applied,
-   * because it checks whether the key or tag is still cached.
-   */
+  /** Call this before the invalidation is applied, because it checks whether the key or tag is still cached. */
   check({ kind, name }: Change, local: LocalState): void {
     if (!name.includes('*') || this.#warned.size >= warningsMax || this.#warned.has(name)) return
     if (kind === 'key' ? local.index.has(name) || local.flights.underWay(name) : local.tags.has(name)) return

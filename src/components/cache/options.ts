@@ -37,7 +37,6 @@ export const getTable = Object.freeze({
   },
 })
 
-/** The limits that apply to a whole cache. */
 export const limitTable = Object.freeze({
   bytesMax: whole(64 * 1024 ** 2, 64 * 1024, 2 ** 40, 'Bytes of values kept in process (L1).'),
   entriesMax: whole(1_000_000, 16, 16_000_000, 'Entries kept in process (L1).'),
@@ -75,7 +74,7 @@ export interface GetOptions extends Optional<GetNumbers> {
   readonly tags?: readonly string[] | undefined
   /** The lowest version that the returned value may have. Use it to read your own writes. */
   readonly minVersion?: number | undefined
-  /** Aborting this signal stops the caller from waiting for the value. The cache still finishes loading the value. */
+  /** Stops the caller from waiting for the value. The cache still finishes loading the value. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -91,7 +90,7 @@ export interface SetOptions {
 
 /** The metadata that a load function can return together with its value. */
 export interface About {
-  /** The version of the value that was loaded for the cache. Default: the key's version floor at the time when the load started. */
+  /** The version of the loaded value. Default: the key's version floor when the load started. */
   readonly version?: number | undefined
   /** How long the value is fresh, in milliseconds. With 0, the value is not cached. Default: the TTL of the get. */
   readonly ttlMs?: number | undefined
@@ -168,7 +167,7 @@ export function resolveNamespace(options: NamespaceOptions, base: Settings | nul
   })
 }
 
-/** Merges the options of one get into the settings of its namespace. Throws 'option-unknown' or 'option-invalid'. */
+/** Throws 'option-unknown' or 'option-invalid'. */
 export function resolveGet(base: Settings, options: GetOptions | undefined): Settings {
   if (options === undefined) return base
   checkNames('get()', options, getNames)
@@ -192,7 +191,6 @@ export function resolveSet(base: Settings, options: SetOptions): { readonly ttlM
   }
 }
 
-/** Validates the metadata that a load function passes to `cached()`. */
 export function checkLoadMetadata(options: About): About {
   checkNames('cached()', options, ['version', 'ttlMs', 'tags'])
   const { version, ttlMs, tags = [] } = options
@@ -210,7 +208,7 @@ function checkTags(tags: readonly string[]): readonly string[] {
   return tags
 }
 
-/** Returns how long a value is fresh, in milliseconds. An empty result (null or undefined) is also limited by `negativeTtlMs`. */
+/** The TTL of an empty result (null or undefined) is also limited by `negativeTtlMs`. */
 export function ttlOf(value: unknown, settings: Pick<Settings, 'ttlMs' | 'negativeTtlMs'>): number {
   return value === null || value === undefined ? Math.min(settings.negativeTtlMs, settings.ttlMs) : settings.ttlMs
 }
@@ -250,7 +248,6 @@ export function checkNamespace(name: unknown): asserts name is string {
   }
 }
 
-/** Throws 'option-invalid' unless the version is an integer from 0 to 2^53 - 1. */
 export function checkVersion(version: unknown): asserts version is number {
   if (!Number.isSafeInteger(version) || (version as number) < 0) {
     throw new HeadraceError('option-invalid', `A cache version must be a whole number from 0 to 2^53 - 1, not ${String(version)}.`)

@@ -29,8 +29,8 @@ export interface CacheStats {
   /** The number of values that were too large for the in-process tier (L1) or the shared store. */
   tooLarge: number
   /**
-   * The number of calls to the shared store that failed or timed out. `storeSkipped` counts the calls that were skipped
-   * while the store was unavailable.
+   * The number of calls to the shared store that failed or timed out. `storeSkipped` counts the calls skipped while the
+   * store was unavailable.
    */
   storeErrors: number
   storeSkipped: number

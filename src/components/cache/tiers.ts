@@ -33,7 +33,6 @@ export class Tiers {
     this.#joined.catch(() => {})
   }
 
-  /** True if the cache has a store that is shared between processes. */
   get shared(): boolean {
     return this.#shards !== null
   }
@@ -50,12 +49,10 @@ export class Tiers {
     return shared
   }
 
-  /** Waits for `after` to resolve, then sends the invalidations to the shared stores and the other nodes. */
   async deliver(local: LocalState, changes: readonly Change[], after: Promise<void> | null = null): Promise<void> {
     if (this.#shards === null && this.#bus === null) return
     await this.#invalidator.deliver(local.namespace, changes, after)
-    // Apply the invalidations locally again. A concurrent read of the shared store may have restored the old value, or the old
-    // state of a tag.
+    // Apply the invalidations again. A concurrent read of the store may have restored the old value, or a tag's old state.
     if (this.#shards !== null) {
       for (const change of changes) {
         if (change.version === null || change.kind === 'tag') local.apply(change)
@@ -66,7 +63,7 @@ export class Tiers {
   async ready(): Promise<void> {
     const { lifetime } = this.#core
     await lifetime.untilClosed(this.#joined).catch((error: unknown) => {
-      // The first attempt to join the cache's invalidation bus failed, but a later attempt may have succeeded.
+      // The first attempt to join the bus failed, but a later attempt may have succeeded.
       if (lifetime.isClosed || (this.#bus?.trustedUntil() ?? 0) <= performance.now()) throw error
     })
     for (const shared of this.#shared) {

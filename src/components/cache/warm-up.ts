@@ -18,7 +18,7 @@ export interface WarmProgress {
 export interface WarmOptions {
   /** The maximum number of concurrent loads. Default: 8. */
   readonly concurrency?: number | undefined
-  /** The maximum number of keys that the cache warm-up loads per second, to limit the load on the database. Default: no limit. */
+  /** The maximum number of keys to load per second, to limit the load on the database. Default: no limit. */
   readonly perSecondMax?: number | undefined
   readonly onProgress?: ((progress: WarmProgress) => void) | undefined
   readonly signal?: AbortSignal | undefined
@@ -34,9 +34,8 @@ const errorsMax = 10
 const concurrencyMax = 1_000
 
 /**
- * Loads all keys from `keys` into the cache. A key that fails to load is counted, and the warm-up continues. The
- * warm-up stops if the signal aborts or the cache is closed. If the key source or `onProgress` throws, the warm-up
- * stops and rejects with that error.
+ * A key that fails to load is counted, and the warm-up continues. The warm-up stops if the signal aborts or the cache
+ * is closed. If the key source or `onProgress` throws, the warm-up rejects with that error.
  */
 export async function warm(
   get: (key: string, signal: AbortSignal) => Promise<unknown>,

@@ -21,9 +21,8 @@ export interface LockClock {
 const jumpMsMin = 1_500
 
 /**
- * Returns a monotonic clock that includes the time that the machine was suspended. On Linux, the monotonic clock stops
- * during a suspend, but the uptime does not. Reading the uptime is slow, so it is read only when the wall clock has
- * jumped. All times are in milliseconds.
+ * On Linux, the monotonic clock stops during a suspend, but the uptime does not. Reading the uptime is slow, so it is
+ * read only when the wall clock has jumped. All times are in milliseconds.
  */
 export function sleepAwareClock(monotonic: () => number, wall: () => number, sinceBoot: () => number): () => number {
   let last: { readonly wallOffset: number; readonly bootOffset: number } | null = null

@@ -23,14 +23,9 @@ import { errorMessage } from '../../std/errors/thrown-values.ts'
 
 /** The number of permits of a read-write lock. An exclusive holder takes all permits, and a shared holder takes one. */
 export const readWriteLimit = 1_048_576
-/** The highest limit that a semaphore may have. */
 export const semaphoreLimitMax = 1_000_000
-/**
- * The highest value that a caller may set as the lower bound for fencing tokens (`tokenFloor`). Tokens are based on the
- * microseconds since 1970, which reach 2^52 in the year 2112.
- */
+/** Tokens are based on the microseconds since 1970, which reach 2^52 in the year 2112. */
 export const tokenFloorMax = 2 ** 52
-/** The maximum length of a lock key, in UTF-8 bytes. */
 export const lockKeyBytesMax = 512
 export const ttlMsMin = 50
 export const ttlMsMax = 86_400_000
@@ -71,15 +66,15 @@ export type LockAnswer =
   | { readonly state: 'refused'; readonly endsInMs: number; readonly tokenBefore: number }
   /** The key's queue is full: it already has `waitersMax` waiters. */
   | { readonly state: 'full' }
-  /** The lock key is already in use with a different limit on its number of permits. */
+  /** The key is already in use with a different limit. */
   | { readonly state: 'limit-differs'; readonly limit: number }
 
 export interface LockEnd {
-  /** True if the call had an effect, because its target still existed: either the lease, or the entry in the lock's queue of waiters. */
+  /** True if the call had an effect, because the lease or the waiter still existed. */
   readonly held: boolean
   /**
-   * The lock key's last fencing token before the call. Null if the key has no waiters (only waiters need the value), or
-   * if the engine cannot guarantee the value.
+   * The key's last token before the call. Null if the key has no waiters, which alone need it, or if the engine cannot
+   * guarantee it.
    */
   readonly tokenBefore: number | null
 }
@@ -137,15 +132,9 @@ export interface LockEngine {
    * bypasses the index.
    */
   list(max: number, scan?: boolean): Promise<LockStatus[]>
-  /**
-   * Returns the status of the lock on one key, or null if the lock is free. An engine must implement this method if its
-   * `list` method can miss a locked key.
-   */
+  /** Returns the status of one key, or null if the lock is free. Required if `list` can miss a locked key. */
   status?(key: string): Promise<LockStatus | null>
-  /**
-   * Revokes the lock from all holders, or only from the holder `id`. Notifies those holders, and serves the waiters.
-   * Returns the number of broken leases.
-   */
+  /** Revokes and notifies all holders, or only the holder `id`, and serves the waiters. Returns the number of broken leases. */
   break(key: string, id?: string): Promise<number>
   /** Closes the client. Leases that the client still holds are left to expire. */
   close(): Promise<void>

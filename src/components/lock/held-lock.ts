@@ -29,19 +29,15 @@ import { wasRefused } from './acquire-errors.ts'
 const extendShare = 1 / 3
 /** The largest assumed difference between the clock rates of two machines, as a fraction. */
 const driftShare = 0.01
-/** The safety margin for a timer that fires late, in milliseconds. */
+/** Allows for a timer that fires late. */
 const marginMs = 4
 
 export interface Grant {
   readonly token: number
   /** The earliest time at which the engine may expire the lease, on this process's clock. */
   readonly endsAt: number
-  /** Returns true if a request to acquire this lock may still be in flight. */
   readonly mayHavePendingRequest: () => boolean
-  /**
-   * True if an earlier call to extend the lease may still reach the engine. That call asks for the same `ttlMs` as the
-   * original lock request.
-   */
+  /** True if an earlier extension may still reach the engine. It asks for the same `ttlMs` as the original request. */
   readonly mayHavePendingExtension: boolean
 }
 
@@ -59,7 +55,7 @@ export interface HeldLockOwner {
   readonly engine: LockEngine
   readonly clock: LockClock
   readonly releases: ReleaseRetrier
-  /** Records that the lock key's last fencing token was `tokenBefore` when the engine executed a call that was sent at `sentAt`. */
+  /** Records that the key's last token was `tokenBefore` when the engine executed a call that was sent at `sentAt`. */
   observeToken(key: string, tokenBefore: number | null, sentAt: number): void
   onLockLost(lock: HeldLock): void
   onLockReleased(lock: HeldLock): void
@@ -75,15 +71,11 @@ export class HeldLock {
   readonly #autoExtends: boolean
   readonly #mayHavePendingRequest: () => boolean
   #state: 'held' | 'lost' | 'released' = 'held'
-  /** The error that explains why the lease was lost. */
   #reason: HeadraceError | null = null
   #term: LeaseTerm
-  /** The requests in flight that extend the lease, each with the period of validity that a successful response will guarantee. */
+  /** Each extension in flight, with the term that a successful response will guarantee. */
   readonly #pendingExtensions: { readonly ttlMs: number; guaranteed: LeaseTerm }[] = []
-  /**
-   * The shortest `ttlMs` of all lease extensions that got no response. The engine may still execute such an extension
-   * after any later one, and so shorten the lease.
-   */
+  /** The shortest `ttlMs` of the extensions that got no response. */
   #unconfirmedTtlMs: number
   /** The latest expiry that was requested for this lease. A failed release is retried until this time. */
   #releaseRetryUntil: number
@@ -123,10 +115,7 @@ export class HeldLock {
     return this.#term.endsAt - this.#term.ms * driftShare - marginMs
   }
 
-  /**
-   * Extends the lease immediately. Rejects with 'lease-lost' if the lease has ended. If the call to the engine fails,
-   * rejects with the engine's error, and the lease remains held.
-   */
+  /** Rejects with 'lease-lost' if the lease has ended. After any other error, the lease remains held. */
   async extend(ttlMs: number = this.ttlMs): Promise<void> {
     checkInteger('ttlMs', ttlMs, ttlMsMin, ttlMsMax)
     const { engine, clock } = this.#owner
@@ -165,7 +154,7 @@ export class HeldLock {
     this.#arm()
   }
 
-  /** Releases the lock. Returns true if the lock was held until this call. */
+  /** Returns true if the lock was held until this call. */
   async release(): Promise<boolean> {
     if (this.#state !== 'held') return false
     const { releases, clock } = this.#owner
@@ -181,12 +170,11 @@ export class HeldLock {
     return result.held && inTime
   }
 
-  /** Marks the lock as lost because an operator has broken its lease. */
   markBroken(): void {
     if (this.#state === 'held') this.#markLost('an operator broke it')
   }
 
-  /** Releases the lock because the `Locks` object is closing. The holder is notified before the next waiter can acquire the key. */
+  /** Notifies the holder before the next waiter can acquire the key. */
   close(): Promise<boolean> {
     if (this.#state === 'held') {
       this.#reason = this.#leaseLostError('the locks were closed')
@@ -252,7 +240,7 @@ export class HeldLock {
     try {
       await this.extend()
     } catch {
-      // Extending the lease failed, because the lease is lost or the call to the engine failed. Retry soon, unless the lease is lost.
+      // Retry soon, unless the lease is lost.
       this.#extendAt = this.#owner.clock.now() + Math.min(1_000, Math.max(10, this.#term.ms / 20))
     }
     this.#extending = false

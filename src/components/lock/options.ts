@@ -4,7 +4,6 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { lockKeyBytesMax, tokenFloorMax, ttlMsMax, ttlMsMin, waitMsMax } from './contract.ts'
 import type { LockClock } from './clock.ts'
 
-/** The maximum number of keys in one lease. */
 const leaseKeysMax = 64
 
 export interface AcquireOptions {

@@ -23,10 +23,7 @@ interface Scope {
 /** The calls of `locks.using` that enclose the running code, innermost first. */
 const storage = new AsyncLocalStorage<readonly Scope[]>()
 
-/**
- * Returns the lease under which the running code holds the key, among the leases acquired through `owner` (a `Locks`
- * object). Returns undefined if there is no such lease, or if the code has outlived the lease.
- */
+/** Searches only the leases of `owner`, a `Locks` object. Returns undefined if the code has outlived its lease. */
 export function findHeldInScope(owner: object, key: string): ScopedLease | undefined {
   for (const { held } of storage.getStore() ?? []) {
     if (held?.owner === owner && held.lease.held && held.lease.tokens.has(key)) return held

@@ -11,7 +11,7 @@ import type { LockEnd, LockEngine } from './contract.ts'
 
 const retryBaseMs = 20
 const retryMaxMs = 1_000
-/** The longest time that a request is assumed to stay in flight after its caller has given up, in milliseconds. */
+/** The longest time that a request is assumed to stay in flight after its caller has given up. */
 const lateMsMax = 60_000
 const latePauseMsMin = 100
 const latePauseGrowth = 3
@@ -28,8 +28,8 @@ export class ReleaseRetrier {
   }
 
   /**
-   * Makes one attempt to release a lock, and returns the engine's result, or null if the attempt failed. A transient
-   * failure is retried in the background, up to the time `until`. Never rejects.
+   * Returns the result of the first attempt, or null if it failed. A transient failure is retried in the background, up
+   * to the time `until`. Never rejects.
    */
   async release(key: string, id: string, until: number, attempt = 0): Promise<LockEnd | null> {
     try {

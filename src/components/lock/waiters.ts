@@ -35,22 +35,15 @@ import type { ReleaseRetrier } from './release-retrier.ts'
 import type { Grant } from './held-lock.ts'
 import { limitMismatchError, refusalError, lockTimeoutError, wasRefused } from './acquire-errors.ts'
 
-/** If more than this fraction of a granted lease may have elapsed, the lease is extended before it is returned to the caller. */
+/** A granted lease is confirmed if more than this fraction of it may have elapsed. */
 const confirmShare = 1 / 3
-/**
- * How long after the blocking lease expires the oldest waiter polls the engine, in milliseconds. `pollJitterMs` adds a
- * random delay that spreads the polls of different processes.
- */
+/** How long after the blocking lease expires the oldest waiter polls. `pollJitterMs` spreads the polls of different processes. */
 const pollSlackMs = 2
 const pollJitterMs = 20
-/**
- * A waiter polls the engine after this fraction of its own lease duration. So if a notification is lost, the waiter
- * discovers its lease before the lease expires.
- */
+/** A waiter polls after this fraction of its own ttl. So it discovers an unnotified grant before the lease expires. */
 const pollShare = 2 / 3
-/** The longest interval between two polls of the engine, in milliseconds. */
 const pollIntervalMsMax = 30_000
-/** A waiter polls the engine halfway through its remaining wait only if that moment is at least this many milliseconds from now. */
+/** The poll halfway through the wait is skipped if it is due sooner than this. */
 const halfWaitMsMin = 100
 /** Without notifications, each grant makes this many further waiters ask. So the grants of a semaphore are found in few rounds. */
 const pollFanOut = 2
@@ -59,7 +52,7 @@ const repeatAllMsMin = 1_000
 const repeatAllMsPerWaiter = 20
 const retryBaseMs = 20
 const retryMaxMs = 500
-/** The maximum number of lock requests that are resent concurrently after the engine's notifications to waiters may have been lost. */
+/** Limits the requests that are resent after a gap. */
 const concurrentRequestsMax = 64
 
 interface Waiter {
@@ -68,14 +61,14 @@ interface Waiter {
   readonly deadline: number
   settled: boolean
   isRequesting: boolean
-  /** True if notifications may have been lost while the waiter's request was in flight. The response may then be out of date. */
+  /** True if there was a gap while the request was in flight. The response may then be out of date. */
   mustRequestAgain: boolean
   confirming: boolean
-  /** A waiter may confirm that it was granted the lock by extending the new lease. True if that call got no response. */
+  /** True if the extension that confirms a grant got no response. */
   hasUnconfirmedExtension: boolean
   /** A time at which the lock had certainly not yet been granted to this waiter. */
   requestedAt: number
-  /** A notification that the lock was granted is stale if its fencing token is not higher than this value. */
+  /** A notification is stale if its token is not higher than this value. */
   tokenBefore: number
   queued: boolean
   mustPoll: boolean
@@ -85,7 +78,7 @@ interface Waiter {
   lastError: HeadraceError | null
   /** True if a request of this waiter got no response. The engine may still execute that request. */
   hasUnconfirmedRequest: boolean
-  /** The fencing token that was returned to the caller, or 0 if the lock has not been granted. */
+  /** The token that was returned to the caller, or 0 if the lock has not been granted. */
   token: number
 }
 
@@ -94,14 +87,14 @@ interface KeyQueue {
   pollTimer: unknown
   pollAt: number
   repeatedAllAt: number
-  /** Records that every fencing token of this lock that is higher than `token` was granted after the time `at`. */
+  /** Every token of this key that is higher than `token` was granted after `at`. */
   mark: { readonly token: number; readonly at: number }
 }
 
 export interface WaitersDependencies {
   readonly engine: LockEngine
   readonly clock: LockClock
-  /** Tracks the calls to the lock engine that are in flight, because such a call may acquire a lock that must then be released. */
+  /** Tracks the calls in flight, because such a call may acquire a lock that must then be released. */
   readonly lifetime: Lifetime
   readonly releases: ReleaseRetrier
   readonly random: () => number
@@ -136,12 +129,10 @@ export class Waiters {
     })
   }
 
-  /** The number of callers that are queued in the engine, waiting for a lock. */
   get waiting(): number {
     return this.#waiting
   }
 
-  /** Acquires the lock without waiting. Returns null if the lock is not free. */
   async tryAcquire(request: LockRequest): Promise<Grant | null> {
     const sentAt = this.#clock.now()
     let result: LockAnswer
@@ -163,7 +154,7 @@ export class Waiters {
     return null
   }
 
-  /** Waits for the lock. Rejects with 'lock-timeout', the reason of the aborted signal, or the engine's error. */
+  /** Rejects with 'lock-timeout', the reason of the aborted signal, or the engine's error. */
   acquire(request: LockRequest, signal: AbortSignal | undefined, now: number): Promise<Grant> {
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error)
     if (this.#waiters.size >= this.#waitersMax) {
@@ -200,11 +191,9 @@ export class Waiters {
     return waiter.done.promise.finally(() => signal.removeEventListener('abort', abort))
   }
 
-  /** Handles the engine's notification that the acquisition `id` was granted the lock. */
   onGranted(id: string, token: number): void {
     const waiter = this.#waiters.get(id)
-    // If the waiter has given up, the lock that it was granted need not be released here. The waiter's own release request has
-    // been sent, or is about to be sent.
+    // If the waiter has given up, the grant need not be released here. Its own release has been sent, or is about to be.
     if (waiter === undefined || waiter.confirming || token <= waiter.tokenBefore) return
     const mark = this.#keys.get(waiter.request.key)?.mark
     const since = mark !== undefined && token > mark.token ? Math.max(waiter.requestedAt, mark.at) : waiter.requestedAt
@@ -213,10 +202,7 @@ export class Waiters {
     else detach(this.#confirm(waiter, token))
   }
 
-  /**
-   * Resends the requests of all waiters, because notifications may have been lost. The oldest waiters go first, and
-   * concurrency is limited.
-   */
+  /** Resends the requests of all waiters, the oldest first. */
   async onGap(): Promise<void> {
     const open = [...this.#waiters.values()]
     for (const waiter of open) waiter.mustRequestAgain = true
@@ -225,7 +211,7 @@ export class Waiters {
     }
   }
 
-  /** Records that the lock key's latest fencing token was `token` when the engine executed a call that was sent at the time `at`. */
+  /** Records that the key's last token was `token` when the engine executed a call that was sent at `at`. */
   mark(key: string, token: number, at: number): void {
     const queue = this.#keys.get(key)
     if (queue !== undefined && at > queue.mark.at) queue.mark = { token, at }
@@ -235,7 +221,6 @@ export class Waiters {
     return waiter.settled || waiter.isRequesting ? Promise.resolve() : this.#lifetime.track(this.#sendRequest(waiter))
   }
 
-  /** Sends a waiting caller's request for a lock to the engine, and handles the response. Never throws. */
   async #sendRequest(waiter: Waiter, sentAt = this.#clock.now()): Promise<void> {
     waiter.isRequesting = true
     waiter.mustRequestAgain = false
@@ -265,8 +250,7 @@ export class Waiters {
       case 'granted':
         if (waiter.mustPoll) this.#moveOvertakenBack(waiter)
         this.#settle(waiter, result.token, sentAt + result.remainingMs)
-        // A queued waiter had been granted the lock without receiving a notification. Other waiters for this lock may have missed
-        // their notifications too.
+        // A queued waiter was granted the lock without a notification. Other waiters may have missed their notifications too.
         if (waiter.queued) this.#repeatRequests(waiter.request.key, waiter.mustPoll ? pollFanOut : Infinity)
         return
       case 'queued':
@@ -339,15 +323,13 @@ export class Waiters {
       if (!this.#engine.tellsGaps) return this.#repeatRequests(key)
       const [oldest] = queue.waiters
       if (oldest === undefined) return
-      // Poll the lock by repeating the oldest waiter's request, whose response schedules the next poll. If that waiter already
-      // has a request in flight, the response to that request schedules the poll instead.
+      // The response schedules the next poll. If the oldest waiter already has a request in flight, that response does so.
       detach(this.#request(oldest))
     }
     queue.pollAt = this.#clock.now() + ms
     queue.pollTimer = this.#clock.set(poll, ms, 'busy')
   }
 
-  /** Repeats the requests of the key's oldest `countMax` waiters that have no request in flight. */
   #repeatRequests(key: string, countMax = Infinity): void {
     let count = 0
     for (const waiter of this.#keys.get(key)?.waiters ?? []) {
@@ -391,8 +373,7 @@ export class Waiters {
     waiter.confirming = false
     if (waiter.settled) return
     if (held) this.#settle(waiter, token, sentAt + ttlMs)
-    // Either the granted lease expired before this waiter read the notification of the grant, or the engine is unavailable. A new
-    // lock request shows which is the case.
+    // Either the lease expired before the notification was read, or the engine is unavailable. A new request shows which.
     else detach(this.#request(waiter))
   }
 
@@ -421,10 +402,7 @@ export class Waiters {
     waiter.done.reject(reason)
   }
 
-  /**
-   * The waiters that gave up while their request for the lock was in flight. When such a request completes, a call to
-   * release the lock is sent to the engine.
-   */
+  /** The waiters that gave up while their request was in flight. Each is released in the engine when its request completes. */
   readonly #abandoned = new Set<Waiter>()
 
   #abandon(waiter: Waiter, reason: unknown): void {
@@ -461,10 +439,7 @@ export class Waiters {
   }
 }
 
-/**
- * Returns true if the engine executed a waiter's repeated lock request after the waiter's lease had ended. Such a
- * request creates a new lease or a new entry in the lock's wait queue, which no caller owns.
- */
+/** A repeated request that is executed after the waiter's lease has ended creates a lease or a waiter that no caller owns. */
 function arrivedAfterLeaseEnded({ token }: Waiter, result: LockAnswer | HeadraceError): boolean {
   if (result instanceof Error) return false
   return result.state === 'granted' ? result.token > token : result.state === 'queued' && result.tokenBefore >= token

@@ -1,4 +1,4 @@
-/** Implements the database methods of the in-memory database, both inside the session of a branch and for reading committed data. */
+/** The database methods of the in-memory database, both inside a branch and for reading committed data. */
 import type { Database, ReadDatabase, Row, SqlParameter, SqlValue } from '../contract.ts'
 import { checkInsertOptions, checkSelectOptions, checkUpsertOptions } from '../sql/database-method-options.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -27,7 +27,6 @@ export interface OperationRunner {
   run<T>(operation: (session: Session, lock: (table: string, key: string) => Promise<void>) => Promise<T>): Promise<T>
 }
 
-/** Builds the `run` method, which converts a query builder's statement into a call of the `sql` template. */
 const runMethodOf =
   (sql: ReadDatabase['sql']): ReadDatabase['run'] =>
   async (query) => {
@@ -72,14 +71,13 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
   const runner: OperationRunner = {
     run: (operation) => {
       const running = baseRunner.run(operation)
-      // The caller might not await this call. A failure must not crash the process as an unhandled rejection, but it still fails
-      // the branch.
+      // The caller might not await this call. A failure still fails the branch, but must not be an unhandled rejection.
       running.catch(() => undefined)
       return running
     },
   }
   const keyColumnsOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
-  /** Locks and updates the rows that match on the `key` columns. `applyChange` returns the new version of each row. */
+  /** `applyChange` returns the new version of each matching row. */
   const changeRows = (
     table: string,
     key: string | readonly string[],
@@ -94,7 +92,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
         for (const old of await findAndLockRows(stored, table, columns, row, session, lock)) {
           if (old === null) continue
           const next = applyChange(old, row)
-          // A row keeps the key values that it was inserted with. For example, the key 7 stays 7 when the row is updated by the key 7n.
+          // A row keeps the key values that it was inserted with: the key 7 stays 7 when the row is updated by the key 7n.
           store.write(session, table, keyOf(stored.key, next), { ...next, ...selectColumns(old, columns) })
           changed += 1
         }
@@ -116,10 +114,7 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
     }
     return lockMatchingRows(table, matchesAnyKey(columns, [columns.map((column) => row[column] ?? null)]), session, lock)
   }
-  /**
-   * Locks the matching rows, and returns the rows that still match afterwards. The previous lock holder may have
-   * changed or deleted a row during the wait.
-   */
+  /** Returns the rows that still match once they are locked. The previous holder may have changed or deleted a row. */
   const lockMatchingRows = async (
     table: string,
     matches: (row: Row) => boolean,
@@ -134,7 +129,6 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
     return keys.map((each) => store.read(session, table, each)).filter((row): row is Row => row !== null && matches(row))
   }
 
-  /** Inserts a row and returns its key. Returns null if a row with that key already exists. */
   const insert = async (
     table: string,
     inputRow: Row,
@@ -243,14 +237,14 @@ export function branchDatabase(store: MemoryStore, sql: MemorySql | undefined, b
 const isPrimaryKey = ({ key }: StoredTable, columns: readonly string[]): boolean =>
   key.length === columns.length && key.every((column) => columns.includes(column))
 
-/** Returns the rows of a table as the session sees them, including its uncommitted changes. */
+/** Includes the session's uncommitted changes. */
 function visibleRows(store: MemoryStore, session: Session, table: string): Row[] {
   const merged = new Map<string, Row | null>(store.table(table).rows)
   for (const [key, row] of session.overlay.get(table) ?? []) merged.set(key, row)
   return [...merged.values()].filter((row) => row !== null)
 }
 
-/** Adds the values in `row` to the values in `old`, for the given `columns`. If `columns` is null, adds all columns except the key. */
+/** If `columns` is null, adds all columns except the key. */
 function addColumns(old: Row, row: Row, key: readonly string[], columns: readonly string[] | null): Row {
   const sums = Object.entries(row)
     .filter(([column]) => (columns === null ? !key.includes(column) : columns.includes(column)))

@@ -150,10 +150,7 @@ export class MemoryStore {
     this.prepared.set(session.gid, { session, at: Date.now() })
   }
 
-  /**
-   * Starts a commit by writing the marker and the decision. Until the commit finishes, other calls for the same gid
-   * must wait for this session.
-   */
+  /** Writes the marker and the decision. Until the commit finishes, other calls for the same gid must wait. */
   beginCommit(session: Session, decision: Decision | undefined): void {
     this.#assertCanCommit(session)
     this.#assertMarkerAbsent(session)
@@ -222,10 +219,7 @@ export class MemoryStore {
     }
   }
 
-  /**
-   * Raises the epochs of the partitions. Returns false, and changes nothing, while a branch holds one of the partitions
-   * under a lower epoch.
-   */
+  /** Returns false, and changes nothing, while a branch holds one of the partitions under a lower epoch. */
   raiseEpochs(epochs: readonly PartitionEpoch[]): boolean {
     for (const partitionEpoch of epochs) this.#checkEpoch(partitionEpoch)
     for (const partitionEpoch of epochs) {

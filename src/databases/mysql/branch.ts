@@ -1,6 +1,5 @@
 /**
- * A branch is the part of a global transaction that runs in one MySQL or MariaDB database. It is an XA transaction on
- * one connection. Its marker is the row that proves how the branch ended.
+ * A branch on MySQL or MariaDB is an XA transaction on one connection.
  *
  * States, in order:
  * - open: the branch accepts calls.
@@ -17,8 +16,8 @@
  * - A rollback to an earlier savepoint recovers the branch from a lock wait timeout, but not from a deadlock.
  * - The marker is the last write before XA END.
  * - If the pool allows multiple statements per call, XA START is sent together with the first statement. This is safe
- *   because the server stops at the first statement that fails. A deferred check of the epochs is sent with them, but never
- *   with the final statements, because its result comes too late to stop them.
+ *   because the server stops at the first statement that fails. A deferred check of the epochs is sent with them, but
+ *   never with the final statements, because its result comes too late to stop them.
  * - Nothing is sent after the branch has ended. A database method that needs several statements stops before its next
  *   statement.
  * - Database calls are sent one at a time, except in a `WritePipeline`. A prepare or commit waits for calls that were
@@ -46,21 +45,17 @@ import { variablesOf } from './methods/session-variables.ts'
 import { WritePipeline } from './methods/write-pipeline.ts'
 import { DatabaseMethods, type DatabaseMethodsOptions, isInterrupted } from './methods/database-methods.ts'
 
-/** How long the rollback of an aborted branch may take before its connection is closed, in milliseconds. */
+/** After this time, the connection of an aborted branch is closed. */
 const abortTimeoutMs = 2_000
-/**
- * The shortest row lock timeout that is enforced by cancelling the statement, in milliseconds. A shorter wait is not
- * worth the cost of a KILL and a new connection.
- */
+/** A shorter wait is not enforced by cancelling the statement, because it is not worth a KILL and a new connection. */
 const rowWaitMsMin = 100
 
 /** The error numbers after which the server has rolled back the whole branch. */
 const rolledBackErrnos = new Set<number>([errno.xidTaken, errno.deadlock, errno.xaDeadlock, errno.xaTimedOut, errno.xaRolledBack])
 
 /**
- * The error numbers that prove that a commit did not happen. Either a statement before XA COMMIT failed, or XA COMMIT
- * reported that it rolled the branch back. After any other error, only the branch's marker row shows whether it
- * committed.
+ * These errors prove that a commit did not happen: a statement before XA COMMIT failed, or XA COMMIT rolled the branch
+ * back. After any other error, only the marker shows whether the branch committed.
  */
 const notCommittedErrnos = new Set<number>([
   errno.duplicateKey,
@@ -81,7 +76,6 @@ export interface BranchHost extends Omit<DatabaseMethodsOptions, 'onWrite' | 'on
   attach(gid: string, connection: Connection): void
   /** Rolls back a branch that may or may not have been prepared. Never throws. */
   rollbackInDoubt(gid: string): Promise<void>
-  /** Called when a branch has ended, so that the participant stops tracking it. */
   onEnded(branch: MysqlBranch): void
 }
 
@@ -100,7 +94,6 @@ export class MysqlBranch implements Branch {
   readonly #readNames = new Set<string>()
   /** An object whose identity represents the current command. */
   #scope = {}
-  /** The scopes that have made calls. */
   readonly #usedScopes = new Set<object>()
   /** Settles when all earlier calls have finished. The next call waits for this promise. */
   #lastCall: Promise<unknown> = Promise.resolve()
@@ -112,10 +105,7 @@ export class MysqlBranch implements Branch {
   #fatalError: unknown = null
   #client: object | null = null
   clientReady: Promise<unknown> | undefined
-  /**
-   * The row lock timeout in milliseconds. The server supports only whole seconds, so this finer limit is enforced as
-   * the timeout of each of the app's statements.
-   */
+  /** The server supports only whole seconds, so this finer limit is enforced as the timeout of each of the app's statements. */
   #rowWaitMs: number | null = null
   #aborting: Promise<void> | undefined
 
@@ -138,7 +128,6 @@ export class MysqlBranch implements Branch {
     this.database = databaseOf((call) => this.runCall(call))
   }
 
-  /** Runs one call of a database method in this branch. */
   runCall(call: MethodCall): Promise<readonly Row[] | number> {
     if (checksMarks(call)) return this.#checkMarks(call)
     const scope = this.#scope
@@ -195,7 +184,7 @@ export class MysqlBranch implements Branch {
     return this.#enqueue((options) => this.#connection.run('', { ...options, own: true, shape: 'the begin of a branch' }))
   }
 
-  /** Wraps the raw client so that its calls wait for XA START. If XA START failed, these calls would otherwise run in autocommit mode. */
+  /** The raw client's calls wait for XA START. If XA START failed, they would otherwise run in autocommit mode. */
   #lendClient(): object {
     variablesOf(this.#connection).enterRaw(this.#scope)
     const begun = this.#sendPending()
@@ -241,7 +230,7 @@ export class MysqlBranch implements Branch {
   savepoint(): Promise<void> {
     const scope = this.#scope
     return this.#enqueue(async (options) => {
-      // Refuse a savepoint after a failure, because a rollback to that savepoint would clear the failure without undoing the failed call.
+      // A rollback to a savepoint after a failure would clear the failure without undoing the failed call.
       if (this.#failure !== null) throw this.#failure
       const variables = variablesOf(this.#connection)
       // Here the clearing needs no round trip of its own.
@@ -280,15 +269,13 @@ export class MysqlBranch implements Branch {
         `xa end ${xid}`,
         `xa prepare ${xid}`,
       ])
-      // If `abort` was called just as the response to XA PREPARE arrived, `abort` is now using the connection, so this call must
-      // not continue.
+      // If `abort` was called just as the response arrived, `abort` is now using the connection.
       this.#assertNotEnded()
     } catch (error) {
       this.#failure ??= error
       // If the response was lost, the branch may be prepared on the server, even if `abort` was called in the meantime.
       const { lost } = this.#connection
-      // Abort the branch immediately. If the insert of its marker failed on a duplicate key, the branch still holds a lock on the
-      // existing marker row.
+      // Abort at once. If the insert of the marker failed on a duplicate key, the branch still locks the existing row.
       await this.abort()
       // Do not await the rollback. The server may be unresponsive, and the other branches keep their row locks until this branch
       // has reported its failure.
@@ -317,8 +304,7 @@ export class MysqlBranch implements Branch {
       this.#failure ??= error
       const errorNumber = errnoOf(error)
       if (!this.#connection.lost && errorNumber !== null && notCommittedErrnos.has(errorNumber)) {
-        // Roll back the branch immediately. If the insert of its marker or decision failed on a duplicate key, the branch still
-        // holds a lock on the existing row.
+        // Abort at once. If the insert of the marker or decision failed on a duplicate key, the branch still locks that row.
         await this.abort()
         throw this.#mapDuplicateKey(error)
       }
@@ -331,8 +317,7 @@ export class MysqlBranch implements Branch {
         { details: { database: name, gid: this.gid }, cause: error },
       )
     }
-    // If `abort` was called just as the response to the commit arrived, it was too late to prevent the commit. But `abort` is now
-    // responsible for the connection, so do not release it here.
+    // An `abort` that came just as the response arrived was too late, but is now responsible for the connection.
     if (this.#hasEnded()) return
     this.#state = 'ended'
     this.#connection.release()
@@ -361,8 +346,7 @@ export class MysqlBranch implements Branch {
       await this.#connection.run(`xa end ${xid}`, options).catch(() => undefined)
       try {
         await this.#connection.run(`xa rollback ${xid}`, options)
-        // This class does not see the errors of statements that the app sends directly on the driver's client. So check that the
-        // connection still accepts writes before it returns to the pool.
+        // This class does not see the raw client's errors, so check that the connection still accepts writes.
         if (this.#client !== null) await this.#connection.acceptsWrites(abortTimeoutMs)
         this.#connection.release()
       } catch {
@@ -372,7 +356,6 @@ export class MysqlBranch implements Branch {
     this.#host.onEnded(this)
   }
 
-  /** Terminates the branch immediately by closing its connection. */
   destroy(): void {
     if (this.#hasEnded()) return
     this.#state = 'ended'
@@ -405,10 +388,7 @@ export class MysqlBranch implements Branch {
     if (this.#hasEnded()) throw closedError(this.participant, this.gid)
   }
 
-  /**
-   * Refuses calls of the raw client once the branch's final statements have been sent, because a later statement would
-   * run in autocommit mode.
-   */
+  /** After the branch's final statements, a statement of the raw client would run in autocommit mode. */
   #assertClientUsable(): void {
     if (this.#hasEnded() || this.#state === 'ending') throw closedError(this.participant, this.gid)
   }
@@ -448,7 +428,7 @@ export class MysqlBranch implements Branch {
     return result
   }
 
-  /** Runs the branch's calls one at a time, in order. The first failure is recorded as a vote to abort the transaction. */
+  /** Runs the calls one at a time, and records the first failure as a vote to abort. */
   #enqueue<T>(run: (options: RunOptions) => Promise<T>, { evenAfterFailure = false } = {}): Promise<T> {
     if (this.#state !== 'open') return Promise.reject(closedError(this.participant, this.gid))
     this.#pipeline = null
@@ -471,10 +451,7 @@ export class MysqlBranch implements Branch {
     return running
   }
 
-  /**
-   * Converts a duplicate key error during prepare or commit to 'gid-taken'. At that point, the duplicate can only be
-   * the branch's marker or its decision.
-   */
+  /** During prepare or commit, a duplicate key can only be the marker or the decision, which means 'gid-taken'. */
   #mapDuplicateKey(error: unknown): unknown {
     if (errnoOf(error) !== errno.duplicateKey) return error
     return new HeadraceError(

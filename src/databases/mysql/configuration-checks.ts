@@ -1,4 +1,4 @@
-/** Checks each setting, privilege and table that a MySQL participant relies on, to report problems before they cause failures. */
+/** Checks each setting, privilege and table that a MySQL participant relies on, before they cause failures. */
 import { coreOf, withholdsPassword } from '../../connections/mysql/driver.ts'
 import { plainLoginRemedy } from '../../connections/mysql/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -20,7 +20,6 @@ import { selectVersion } from '../../connections/mysql/migration-steps.ts'
 import { versionRefusal } from '../../connections/migration-steps.ts'
 
 const levels: readonly FindingLevel[] = ['error', 'warning', 'ok']
-/** The maximum number of tables or branches that one finding lists. */
 const namesMax = 10
 
 export async function checkDatabase(
@@ -74,10 +73,7 @@ async function checkVersion(query: QueryFunction, name: string): Promise<Finding
   ]
 }
 
-/**
- * Warns about an account that uses `caching_sha2_password` on an unencrypted connection. Such an account can log in
- * only while the server has an earlier login cached.
- */
+/** Without TLS, an account with `caching_sha2_password` can log in only while the server has an earlier login cached. */
 async function checkLogin(query: QueryFunction, name: string): Promise<Finding[]> {
   const rows = await query('show create user current_user()').catch(() => [])
   if (!JSON.stringify(rows).includes('caching_sha2_password')) return []
@@ -85,7 +81,7 @@ async function checkLogin(query: QueryFunction, name: string): Promise<Finding[]
   return [{ name: 'login', level: 'warning', message, remedy: plainLoginRemedy }]
 }
 
-/** Checks that the server accepts XA transactions. A Galera cluster refuses them, and a proxy may refuse them too. */
+/** A Galera cluster refuses XA transactions, and a proxy may refuse them too. */
 async function checkXaSupport(query: QueryFunction, name: string): Promise<Finding[]> {
   const xid = xidOf('headrace_check', name)
   try {
@@ -145,7 +141,7 @@ async function checkTables(query: QueryFunction, name: string, layout: Layout, s
   return [{ name: 'tables', level: 'ok', message: `Headrace's tables have version ${found}.` }]
 }
 
-/** Checks the account's privileges by running statements that require them but change no rows. */
+/** Runs statements that require the privileges but change no rows. */
 async function checkPrivileges(query: QueryFunction, name: string, layout: Layout, systemDatabase: string | null): Promise<Finding[]> {
   const refused: string[] = []
   const qualifiedNames: Record<SystemTable, string> = {

@@ -7,13 +7,9 @@ import type { Connection } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 import type { LockHolder } from '../participant-contract.ts'
 
-/** The maximum number of transactions to list, oldest first. */
 const transactionsMax = 200
 
-/**
- * Lists the transactions that hold row locks. `trx_started` is in the time zone of the server's machine and has whole
- * seconds, so one second is subtracted to never overstate the age.
- */
+/** `trx_started` is in the machine's time zone and has whole seconds. One second is subtracted to never overstate the age. */
 const lockHoldersQuery = `select t.trx_mysql_thread_id as id, p.user, p.host, p.command,
   greatest(0, timestampdiff(second, t.trx_started, convert_tz(now(), @@session.time_zone, 'SYSTEM')) - 1) as age
 from information_schema.innodb_trx t left join information_schema.processlist p on p.id = t.trx_mysql_thread_id

@@ -16,22 +16,15 @@ import type { Layout } from './system-tables/table-name-layouts.ts'
 import { markerInsert, markerRead, xidOf } from './system-tables/statements.ts'
 import type { Connection } from '../../connections/mysql/connection.ts'
 
-/**
- * The global transaction id (gid) of a dummy marker row. Recovering a branch requires a write that changes nothing, so
- * recovery runs INSERT IGNORE for this existing row.
- */
+/** The gid of the existing marker row for the INSERT IGNORE. */
 const placeholderGid = 'headrace_known'
-/**
- * The idle timeout of the recovery session, in seconds. The server terminates the session if the client is paused or
- * disconnected during the recovery.
- */
+/** The server terminates the session if the client is paused or disconnected during the recovery. */
 const idleTimeoutS = 2
 
 /**
- * Recovers an orphaned branch, which is still prepared but is missing from MariaDB's list of prepared branches, by
- * putting it back on that list. Call it for a branch that has written its marker, has not ended, and is not listed.
- * Returns false if the server already knows the branch's XA id, because another process has recovered the branch or the
- * branch is still in progress. Always closes the connection.
+ * Call this for a branch that has written its marker, has not ended, and is not listed. Returns false if the server
+ * already knows the XA id, because another process has recovered the branch or it is still in progress. Always closes
+ * the connection.
  */
 export async function recoverOrphanedBranch(
   connection: Connection,
@@ -46,8 +39,7 @@ export async function recoverOrphanedBranch(
     await run(noopInsert)
     await run(`set session wait_timeout = ${idleTimeoutS}`)
     await run(`xa start ${xid}`)
-    // Recovery starts a dummy branch with the same name as the original branch. The original may have ended before that XA START.
-    // In that case the original's marker is visible, and the dummy branch need not be prepared.
+    // The original may have ended before this XA START. Its marker is then visible, and the second branch need not be prepared.
     if ((await run(markerRead(layout, gid, participant))).length === 0)
       for (const text of [noopInsert, `xa end ${xid}`, `xa prepare ${xid}`]) await run(text)
     return true

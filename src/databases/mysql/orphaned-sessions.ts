@@ -11,16 +11,13 @@ import { createHash } from 'node:crypto'
 import type { Connection, RunOptions } from '../../connections/mysql/connection.ts'
 import { rowsOf } from '../../connections/mysql/results.ts'
 
-/** Returns an SQL expression for the name of a session's lock. The name must not exceed 64 characters. */
+/** The name must not exceed 64 characters. */
 function lockNameSql(deployment: string, session: string): string {
   const owner = createHash('sha256').update(deployment).digest('hex').slice(0, 32)
   return `concat('headrace ${owner} ', ${session})`
 }
 
-/**
- * Acquires the named lock that identifies the session as belonging to this deployment, once per session. A failure is
- * ignored, because the session is still usable without the lock.
- */
+/** Acquires the named lock, once per session. A failure is ignored, because the session is still usable without the lock. */
 export async function markSession(connection: Connection, deployment: string, options: RunOptions): Promise<void> {
   const { state } = connection
   if (state.owner === deployment) return
@@ -42,7 +39,7 @@ export async function findOwnerSessions(connection: Connection, deployment: stri
   return rowsOf(found).map(({ id }) => Number(id))
 }
 
-/** Kills the sessions with these ids. Errors are ignored, because KILL fails for a session that has already ended. */
+/** Errors are ignored, because KILL fails for a session that has already ended. */
 export async function killSessions(connection: Connection, ids: readonly number[], options: RunOptions): Promise<void> {
   for (const id of ids) await connection.run(`kill connection ${id}`, { ...options, shape: 'kill connection' }).catch(() => undefined)
 }

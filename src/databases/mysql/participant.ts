@@ -52,13 +52,9 @@ import { auxiliaryLockWaitS, Pools, type PoolsOptions } from './pools.ts'
 import { TableMetadataCache } from './catalog/table-metadata.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
 
-/** The maximum number of global transaction ids (gids) in one statement. */
 const gidsPerStatementMax = 1_000
 
-/**
- * Quotes the gids and splits them into one list per statement. The gids are sorted, so that their rows are always
- * locked in the same order.
- */
+/** Returns one quoted list per statement. The gids are sorted, so that their rows are always locked in the same order. */
 function chunkGids(gids: readonly string[]): string[][] {
   for (const gid of gids) checkGid(gid)
   const quoted = [...new Set(gids)].sort().map((gid) => `'${gid}'`)
@@ -69,17 +65,13 @@ function chunkGids(gids: readonly string[]): string[][] {
 
 type QueryFunction = (text: string) => Promise<readonly Row[]>
 
-/** Runs the `select` statement for each chunk of `gids`, and returns the gids that it finds. */
 async function findGids(query: QueryFunction, gids: readonly string[], select: (list: string) => string): Promise<string[]> {
   const found: string[] = []
   for (const list of chunkGids(gids)) for (const { gid } of await query(select(list.join(', ')))) found.push(String(gid))
   return found
 }
 
-/**
- * The maximum number of attempts to roll back a branch whose prepare got no response. After the last attempt, the
- * branch is left to recovery.
- */
+/** After this many attempts, a branch whose prepare got no response is left to recovery. */
 const rollbackAttemptsMax = 5
 const rollbackBackoffMs = 100
 
@@ -308,8 +300,7 @@ export class MysqlParticipant implements Participant {
       const [raise, read] = this.#epochStatements(epochs)
       const options = { timeoutMs: this.#lockingTimeoutMs, own: true, shape: 'raising epochs' }
       try {
-        // If there is only one epoch to raise, do so in autocommit mode, so that a power cut cannot leave an open transaction on
-        // the server.
+        // Raise a single epoch in autocommit mode, so that a power cut cannot leave an open transaction on the server.
         if (epochs.length > 1) await connection.run('start transaction', options)
         await connection.run(raise, options)
         const [result] = await connection.run(read, options)
@@ -324,10 +315,7 @@ export class MysqlParticipant implements Participant {
     })
   }
 
-  /**
-   * Returns the statements that raise and read the epochs. Call it only after the first connection, which detects the
-   * layout of Headrace's tables.
-   */
+  /** Call this only after the first connection, which detects the layout of Headrace's tables. */
   #epochStatements(epochs: readonly PartitionEpoch[]): [raise: string, read: string] {
     return epochStatements(this.#pools.layout, epochs, this.name, this.#quote)
   }
@@ -366,8 +354,8 @@ export class MysqlParticipant implements Participant {
   }
 
   /**
-   * The timeout for statements that may wait for a lock. It exceeds the server's lock wait timeout, so that a blocked
-   * statement fails with the server's lock error, which shows that another session holds the lock.
+   * Exceeds the server's lock wait timeout, so that a blocked statement fails with the server's lock error, which shows
+   * that another session holds the lock.
    */
   get #lockingTimeoutMs(): number {
     return Math.max(this.#options.statementTimeoutMs, (auxiliaryLockWaitS + 1) * 1_000)

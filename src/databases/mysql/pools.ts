@@ -31,15 +31,14 @@ export interface PoolsOptions {
   /** The database that contains Headrace's tables, or null if they are in the user's database. */
   readonly headraceSchema: string | null
   readonly branches: { readonly pool: Pool; readonly max: number }
-  /** The pool for all work outside branches. If the user supplied a pool, this is the same pool as `branches`. */
+  /** If the user supplied a pool, this is the same pool as `branches`. */
   readonly auxiliary: { readonly pool: Pool; readonly max: number }
   /** The pools that Headrace created itself, and must close on shutdown. */
   readonly owned: readonly Pool[]
   readonly budget?: ConnectionBudget | undefined
-  /** True if the pools accept multiple statements in one call. */
   readonly multiStatements: boolean
   readonly connectTimeoutMs: number
-  /** The timeout of statements outside branches, in milliseconds. */
+  /** The timeout of statements outside branches. */
   readonly statementTimeoutMs: number
   /** How long a branch may stay idle between statements, in milliseconds. See `ConnectOptions`. */
   readonly idleMsMin: number
@@ -53,19 +52,13 @@ export class Pools {
   readonly #options: PoolsOptions
   readonly #branches: MysqlSessions
   readonly #auxiliary: MysqlSessions
-  /**
-   * One extra connection from the auxiliary pool, reserved for KILL QUERY. A kill must not queue behind the statements
-   * that it has to cancel.
-   */
+  /** One extra connection for KILL QUERY, because a kill must not queue behind the statements that it has to cancel. */
   readonly #kills: MysqlSessions
   /** The connections of prepared branches by gid, oldest first. Their number is limited by the size of the branch pool. */
   readonly #attached = new Map<string, Connection>()
   readonly #variables: VariableGuard
   readonly #layouts: Layouts
-  /**
-   * The name of the separate database that holds Headrace's tables (the option `headraceSchema`), while it is still
-   * unverified. Set to null once the tables are verified to belong to the user's database.
-   */
+  /** The option `headraceSchema`, until the tables there are verified to belong to the user's database. */
   #unverifiedDatabase: string | null
   #verifiedLayout: Layout | null = null
 
@@ -96,7 +89,7 @@ export class Pools {
     return this.#branches.server ?? this.#auxiliary.server ?? unknownServer
   }
 
-  /** The table and column names that Headrace's tables have in this database. The first connection detects them. */
+  /** The first connection detects the layout. */
   get layout(): Layout {
     return this.#verifiedLayout ?? layoutOf(this.server.row, this.#layouts)
   }
@@ -115,14 +108,13 @@ export class Pools {
     })
   }
 
-  /** Calls `run` with an auxiliary connection, outside any branch, and releases the connection afterwards. */
   withConnection<T>(run: (connection: Connection) => Promise<T>): Promise<T> {
     return this.withUnverifiedConnection(
       this.#unverifiedDatabase === null ? run : (connection) => this.#verifyLocation(connection).then(() => run(connection)),
     )
   }
 
-  /** Like `withConnection`, but does not verify the location of Headrace's tables. Use it for work that does not need these tables. */
+  /** Like `withConnection`, for work that does not need Headrace's tables. Their location is not verified. */
   async withUnverifiedConnection<T>(run: (connection: Connection) => Promise<T>, isRead = false): Promise<T> {
     const connection = await (isRead ? this.acquireForRead() : this.#acquireAuxiliary(false))
     try {
@@ -137,7 +129,6 @@ export class Pools {
     return this.#variables.acquire(() => this.#acquireAuxiliary(true), { timeoutMs: this.#acquireTimeoutMs })
   }
 
-  /** Keeps the connection of a prepared branch, so that the branch can later be finished on the same connection. */
   attach(gid: string, connection: Connection): void {
     this.#attached.set(gid, connection)
   }
@@ -167,16 +158,12 @@ export class Pools {
     const options = { timeoutMs: this.#options.statementTimeoutMs, signal, shape: 'the place of the tables of Headrace' }
     const query: QueryFunction = async (text) => rowsOf((await connection.run(text, options))[0])
     await assertTablesIn(query, this.context.name, systemDatabase)
-    // Detect the layout (naming scheme) of Headrace's tables again, because the tables may have been created in this database, or
-    // moved to it, after the first connection was opened.
+    // Detect the layout again, because the tables may have been created or moved here since the first connection.
     this.#verifiedLayout = layoutOf((await query(`select ${layoutColumn(systemDatabase)}`))[0], this.#layouts)
     this.#unverifiedDatabase = null
   }
 
-  /**
-   * Cancels the running statement of a connection with KILL QUERY. The kill has a separate timeout, because the
-   * cancelled call waits for it.
-   */
+  /** The kill has a separate timeout, because the cancelled call waits for it. */
   async #killQuery({ id, state: { sessionLockName } }: Connection): Promise<void> {
     const options = { timeoutMs: this.#options.connectTimeoutMs, interruptible: false }
     const connection = await this.#kills.acquire({ timeoutMs: options.timeoutMs, lockWaitS: auxiliaryLockWaitS })
@@ -197,7 +184,7 @@ export class Pools {
     }
   }
 
-  /** Closes the connection of the oldest prepared branch. The branch stays prepared, and any session can then commit it or roll it back. */
+  /** The branch stays prepared, and any session can then commit it or roll it back. */
   #evictOldestAttached(): void {
     const [oldest] = this.#attached.keys()
     if (oldest !== undefined) this.detach(oldest)?.destroy()

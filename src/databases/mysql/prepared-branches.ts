@@ -32,33 +32,22 @@ import { rowsOf } from '../../connections/mysql/results.ts'
 import { recoverOrphanedBranch } from './orphaned-branches.ts'
 import { type Connection, runAll } from '../../connections/mysql/connection.ts'
 
-/** How long another session may hold a prepared branch that must be finished, in milliseconds. After that time the session is killed. */
+/** After this time, a session that holds a prepared branch is killed. */
 const attachedGraceMs = 500
-/**
- * How long to wait for the session that prepared a branch to disconnect, in milliseconds. A session that is still
- * connected after that time is assumed not to be disconnecting.
- */
+/** A preparing session that is still connected after this time is assumed not to be disconnecting. */
 const disconnectMsMax = 200
-/** The maximum number of entries in each map of tracked branches or sessions. Beyond this limit, the oldest entry is dropped. */
 const rememberedMax = 10_000
 
 export interface PreparedHost {
   readonly name: string
   readonly timeoutMs: number
-  /** True if the connections accept multiple statements in one call. */
   readonly multiStatements: boolean
-  /**
-   * True for MariaDB, where a prepared branch stays attached to its session. MySQL detaches a branch when it is
-   * prepared, so that any session can finish it.
-   */
+  /** On MariaDB, a prepared branch stays attached to its session. MySQL detaches it, so that any session can finish it. */
   isMariadb(): boolean
   layout(): Layout
   /** Calls `run` with a connection that is outside any transaction. */
   withConnection<T>(run: (connection: Connection) => Promise<T>): Promise<T>
-  /**
-   * Returns the connection on which this process prepared the branch, or null if the participant no longer has it. The
-   * caller takes ownership of the connection.
-   */
+  /** Hands over the connection on which this process prepared the branch, or null if the participant no longer has it. */
   detach(gid: string): Connection | null
 }
 
@@ -69,9 +58,8 @@ export class PreparedBranches {
   /** For each session that prepared a branch, the time at which it was first found to be still connected. */
   readonly #connectedSince = new Map<number, number>()
   /**
-   * The prepared branches that the server had lost from its list of prepared branches (XA RECOVER), and that this
-   * process has put back on that list. A restored entry may contain no changes, so committing it does not prove that
-   * the original branch committed.
+   * The orphaned branches that this process has listed again. Such an entry may contain no changes, so committing it
+   * does not prove that the original branch committed.
    */
   readonly #recovered = new Map<string, number>()
 
@@ -118,10 +106,7 @@ export class PreparedBranches {
     return this.#host.withConnection((connection) => this.#readMarker(connection, gid))
   }
 
-  /**
-   * Lists the prepared branches whose gid starts with `prefix`. If `prefix` is a complete gid, also detects a branch
-   * that is missing from the server's list but has an uncommitted marker.
-   */
+  /** If `prefix` is a complete gid, also detects a branch that is not listed but has an uncommitted marker. */
   list(prefix: string): Promise<PreparedBranch[]> {
     return this.#host.withConnection(async (connection) => {
       const gids: string[] = []
@@ -133,10 +118,7 @@ export class PreparedBranches {
     })
   }
 
-  /**
-   * The fast path: finishes the branch on the connection that prepared it, if this process still has that connection.
-   * Returns false if the branch must be finished on another connection.
-   */
+  /** The fast path, on the connection that prepared the branch. Returns false if another connection must finish the branch. */
   async #finishOnAttached(gid: string, end: 'commit' | 'rollback'): Promise<boolean> {
     const connection = this.#host.detach(gid)
     if (connection === null) return false
@@ -151,10 +133,7 @@ export class PreparedBranches {
     }
   }
 
-  /**
-   * Commits or rolls back a branch that the server lists as prepared (XA RECOVER). Returns false if the branch has
-   * already been committed or rolled back in the meantime.
-   */
+  /** Commits or rolls back a listed branch. Returns false if the branch has ended in the meantime. */
   async #finish(connection: Connection, gid: string, end: 'commit' | 'rollback'): Promise<boolean> {
     if (this.#host.isMariadb()) await this.#assertSessionGone(connection, gid)
     try {
@@ -164,8 +143,7 @@ export class PreparedBranches {
     } catch (error) {
       const errorNumber = errnoOf(error)
       if (errorNumber === errno.xaRolledBack) return false
-      // On MySQL, a commit or rollback of a prepared branch waits for a running backup, and can time out. The XA statement above
-      // can time out for the same reason.
+      // On MySQL, finishing a prepared branch waits for a running backup, and can time out. So can the XA statement above.
       if (errorNumber === errno.lockWaitTimeout) throw this.#busyError(gid, 'the server has locked its tables, for example for a backup')
       if (errorNumber !== errno.unknownXid) throw error
       if (!(await this.#isListed(connection, gid))) return false
@@ -201,10 +179,7 @@ export class PreparedBranches {
     return ending
   }
 
-  /**
-   * Runs a statement that waits for the lock on the branch's marker. A lock timeout may mean that the server has lost
-   * the branch from its list of prepared branches, so this method then tries to recover the branch.
-   */
+  /** Runs a statement that waits for the lock on the marker. A lock timeout may mean that the branch is orphaned. */
   async #recoverOnLockTimeout<T>(connection: Connection, gid: string, run: () => Promise<T>): Promise<T> {
     try {
       return await run()
@@ -215,9 +190,8 @@ export class PreparedBranches {
   }
 
   /**
-   * On MariaDB, throws 'sql-busy' if the branch still has an uncommitted marker. If the server has lost the branch from
-   * its list of prepared branches, this method puts it back on that list before throwing, so that a retry can commit or
-   * roll it back.
+   * On MariaDB, throws 'sql-busy' if the branch still has an uncommitted marker. An orphaned branch is listed again
+   * first, so that a retry can finish it.
    */
   async #recoverOrphan(connection: Connection, gid: string): Promise<void> {
     if (!this.#host.isMariadb() || !(await this.#hasUncommittedMarker(connection, gid))) return
@@ -251,17 +225,13 @@ export class PreparedBranches {
     return (await this.#run(connection, text)).length > 0
   }
 
-  /** Returns true if the branch's marker row has been written but not committed. */
   async #hasUncommittedMarker(connection: Connection, gid: string): Promise<boolean> {
     if ((await this.#findMarkerWriter(connection, gid)) === null || (await this.#readMarker(connection, gid)) !== null) return false
-    // Check again that the branch's marker row exists, because the marker may have been committed and deleted between the two reads above.
+    // Check again, because the marker may have been committed and deleted between the two reads above.
     return (await this.#findMarkerWriter(connection, gid)) !== null
   }
 
-  /**
-   * Returns the session that wrote the branch's marker, even if the marker is not committed yet. Returns null if there
-   * is no such session.
-   */
+  /** Also finds the writer of an uncommitted marker. */
   async #findMarkerWriter(connection: Connection, gid: string): Promise<{ session: number; isConnected: boolean } | null> {
     const texts = ['set transaction isolation level read uncommitted', markerWriterQuery(this.#host.layout(), gid, this.#host.name)]
     try {
@@ -280,7 +250,7 @@ export class PreparedBranches {
     }
   }
 
-  /** Returns the milliseconds since `key` was first seen. For a new key, records the current time and returns 0. */
+  /** Returns the time since `key` was first seen, which is 0 for a new key. */
   #trackAgeMs<Key>(firstSeenAt: Map<Key, number>, key: Key): number {
     const now = performance.now()
     const since = firstSeenAt.get(key) ?? now
@@ -306,10 +276,7 @@ export class PreparedBranches {
     return (await this.#listOnServer(connection)).includes(gid) && this.#isInThisDatabase(connection, gid)
   }
 
-  /**
-   * Returns true if a branch on the server's list belongs to this database. The gid is validated first, because other
-   * programs may use any names for their branches.
-   */
+  /** The gid is validated first, because other programs may use any names for their branches. */
   async #isInThisDatabase(connection: Connection, gid: string): Promise<boolean> {
     return this.#recovered.has(gid) || (gidPattern.test(gid) && (await this.#findMarkerWriter(connection, gid)) !== null)
   }
@@ -325,7 +292,7 @@ export class PreparedBranches {
   }
 }
 
-/** Parses the result of XA RECOVER, which lists the prepared branches of the whole server, including the branches of other programs. */
+/** XA RECOVER also lists the branches of other programs. */
 export function parseXaRecover(rows: readonly Readonly<Record<string, unknown>>[]): { gid: string; participant: string }[] {
   return rows.map((row) => {
     const data = row['data'] instanceof Uint8Array ? Buffer.from(row['data']).toString('latin1') : String(row['data'])

@@ -1,6 +1,5 @@
 /**
- * A branch is the part of a global transaction that runs in one PostgreSQL database. Its marker is the row that proves
- * how the branch ended.
+ * A branch on PostgreSQL is one transaction on one connection.
  *
  * States: open → closing → ending → prepared, committed or aborted. An open branch has *failed* if one of its
  * statements returned an error. It then accepts only `abort`, or a rollback to a savepoint from before that statement.
@@ -67,7 +66,7 @@ import { columnsOfCall, isLockingRead, type DatabaseMethods } from './methods/da
 import { isVersionCheck } from './methods/raw-sql.ts'
 import type { Statement } from './methods/statement.ts'
 
-/** How long ROLLBACK may take, in milliseconds. After that time the connection is closed, which also rolls the transaction back. */
+/** After this time the connection is closed, which also rolls the transaction back. */
 const rollbackTimeoutMs = 2_000
 
 type State = 'open' | 'closing' | 'ending' | 'prepared' | 'committed' | 'aborted'
@@ -80,14 +79,11 @@ export interface BranchContext {
   readonly methods: DatabaseMethods
   readonly start: BranchStart
   readonly isolation: string
-  /** How long the session may be idle inside the transaction before the server terminates it, in milliseconds. */
+  /** How long the session may be idle inside the transaction before the server terminates it. */
   readonly idleTimeoutMs: number
   /** True if the timeouts are set once for the session, instead of in each transaction. */
   readonly setsSessionTimeouts: boolean
-  /**
-   * True if other clients also use the session. The settings that Headrace needs to read and write values must then be
-   * set in each transaction.
-   */
+  /** True if other clients also use the session. Headrace's settings must then be made in each transaction. */
   readonly isShared: boolean
   /** The settings that other clients have made in a shared session. */
   readonly sharedSettings: readonly Setting[]
@@ -129,23 +125,20 @@ export class PostgresBranch implements Branch {
   #rollbackResult: Promise<boolean> | null = null
   #client: object | null = null
   readonly #onClientCall: BranchStart['onClientCall']
-  /**
-   * The statement that restores the session's original time zone. It is set once the app has accessed the raw client.
-   * Null if the session stays in UTC.
-   */
+  /** Restores the session's original time zone, once the app has accessed the raw client. Null if the session stays in UTC. */
   #clientZone: PipelineStatement | null = null
-  /** An object whose identity represents the transaction's locks. It is replaced when a rollback to a savepoint may have released locks. */
+  /** Its identity represents the transaction's locks. It is replaced when a rollback to a savepoint may have released locks. */
   #lockToken = {}
   readonly #running = new Set<Promise<unknown>>()
-  /** Collects statements to send them as one message. While this field is set, statements are added to it instead of being sent. */
+  /** While this field is set, statements are collected in it, to be sent as one message. */
   #pipelined: PipelinedCalls | null = null
-  /** True if the statements that were collected for pipelining are to be sent in the same message as the COMMIT. */
+  /** True if the pipelined statements are to be sent in the same message as the COMMIT. */
   #waitsForCommit = false
   #finalChecks: readonly PipelineStatement[] = []
   readonly #scope: CommandScope
   readonly #triggers: TriggerSummary
   readonly #catalogConnections: Connections | null
-  /** The lock timeout that has replaced the branch's initial timeout, in milliseconds. */
+  /** The lock timeout that has replaced the branch's initial timeout. */
   #lockTimeoutMs: number | null = null
   /** Resolves when the server has reported the role and the search path after the last statement that may have changed them. */
   #resolving: Promise<void> | null = null
@@ -174,8 +167,8 @@ export class PostgresBranch implements Branch {
     this.#catalogConnections = context.catalogConnections
     const timeouts = setsSessionTimeouts ? [] : timeoutSettingsOf(start, idleTimeoutMs)
     const lacksSettings = isShared || (!setsSessionTimeouts && connection.wasExposed)
-    // Above READ COMMITTED, the first query takes the snapshot for the whole transaction. At those isolation levels, apply the
-    // settings with SET statements, which take no snapshot, because the app may want to run LOCK TABLE first.
+    // Above READ COMMITTED, the first query takes the transaction's snapshot, and the app may want to run LOCK TABLE
+    // first. So use SET statements there, which take no snapshot.
     const settingParts = isolation === 'read committed' ? [settingsAtOnce] : settingsOneByOne
     this.#preamble = [
       // Never send BEGIN as a named prepared statement. If the server no longer knew the name, the following statements would run
@@ -199,12 +192,11 @@ export class PostgresBranch implements Branch {
     this.database = databaseOf((call) => this.runCall(call))
   }
 
-  /** Runs one call of a database method in this branch. */
   runCall(call: MethodCall): Promise<Row[] | number> {
     return this.#run(call)
   }
 
-  /** Begins a branch. If this throws, the transaction has been rolled back and the connection released. */
+  /** If this throws, the transaction has been rolled back and the connection released. */
   static async begin(context: BranchContext): Promise<PostgresBranch> {
     const { connection, start, idleTimeoutMs, setsSessionTimeouts } = context
     const { epochs = [], signal } = start
@@ -271,10 +263,7 @@ export class PostgresBranch implements Branch {
     return this.#client
   }
 
-  /**
-   * Returns the statements to send before the app uses the raw client. The app's statements must run after BEGIN, may
-   * start with SET TRANSACTION, and must run in the session's original time zone.
-   */
+  /** The raw client's statements must run after BEGIN, may start with SET TRANSACTION, and need the original time zone. */
   #clientPreamble(): readonly PipelineStatement[] {
     const preamble = this.#takePreamble().flatMap((part) => (part === settingsAtOnce ? settingsOneByOne : [part]))
     const restoreZone = restoreZoneSql(this.#connection.serverInfo.zone)
@@ -304,10 +293,7 @@ export class PostgresBranch implements Branch {
     }
   }
 
-  /**
-   * Like `query`, but for statements whose results are not needed. The statements are sent with the next round trip to
-   * the database server.
-   */
+  /** Like `query`, for statements whose results are not needed. They are sent with the next round trip. */
   deferStatements(parts: readonly PipelineStatement[]): void {
     this.#preamble = [
       ...this.#preamble,
@@ -315,10 +301,7 @@ export class PostgresBranch implements Branch {
     ]
   }
 
-  /**
-   * Runs the function `calls`, and sends all statements that it starts as one pipelined message. If `withCommit` is
-   * true, the statements are sent together with the COMMIT. See `Batch.pipelineCalls`.
-   */
+  /** Sends all statements that `calls` starts as one message, with the COMMIT if `withCommit`. See `Batch.pipelineCalls`. */
   pipelineCalls<T>(calls: () => T, withCommit: boolean): T {
     const message = new PipelinedCalls()
     this.#sendQueue = this.#sendQueue.then(() => (this.#pipelined = message))
@@ -409,8 +392,7 @@ export class PostgresBranch implements Branch {
     // Wait for calls that were not awaited, so that the rollback also clears their failures.
     await this.#awaitRunning()
     if (!this.#hasSavepoint) throw new HeadraceError('internal', 'There is no savepoint to roll back to.')
-    // After one lock timeout, stop waiting for locked rows. The batch is then delayed only once, however many of its commands
-    // need a locked row.
+    // After one lock timeout, stop waiting for rows. The batch is then delayed only once, however many commands need them.
     const shortLockTimeout = this.#failure?.code === 'row-locked' ? ['set local lock_timeout = 1'] : []
     if (shortLockTimeout.length > 0) this.#lockTimeoutMs = 1
     this.#failure = this.#abortError
@@ -468,7 +450,7 @@ export class PostgresBranch implements Branch {
       if (others !== null) await this.#checkOutsideSnapshot(others, [...this.#scope.versionChecks, ...guards])
       this.#assertCanSend(action)
       const qualified = this.#systemSchema.qualifyParts(parts)
-      // From here on, the branch cannot be cancelled. Cancelling would leave it unknown whether the prepare or commit succeeded.
+      // Cancelling from here on would leave it unknown whether the prepare or commit succeeded.
       this.#state = 'ending'
       this.#signal?.removeEventListener('abort', this.#onAbort)
       const opening = this.#takePreamble()
@@ -548,7 +530,7 @@ export class PostgresBranch implements Branch {
       connection.cancel()
       await connection.settled()
     }
-    // Send ROLLBACK even if the driver reports no open transaction, because after an error the driver's status is updated only later.
+    // Send ROLLBACK even if the driver reports no open transaction, because its status lags after an error.
     if (this.#preamble.length === 0) await connection.rollBack(rollbackTimeoutMs)
     const isAcknowledged = connection.lost === null
     connection.release()
@@ -567,10 +549,7 @@ export class PostgresBranch implements Branch {
     if (this.#connection.pending > 0) this.#connection.cancel()
   }
 
-  /**
-   * Inserts the missing epochs, and raises the stored epochs that are lower than requested. Throws 'epoch-outdated' if
-   * a stored epoch is higher.
-   */
+  /** Also inserts the missing epochs. Throws 'epoch-outdated' if a stored epoch is higher. */
   async #raiseLowerEpochs(epochs: readonly PartitionEpoch[], lockedRows: readonly Row[]): Promise<void> {
     const key = (deployment: unknown, partition: unknown): string => `${String(partition)} ${String(deployment)}`
     const highestEpochs = new Map(lockedRows.map(({ deployment, part, epoch }) => [key(deployment, part), Number(epoch)]))
@@ -640,8 +619,8 @@ export class PostgresBranch implements Branch {
   }
 
   /**
-   * Sends statements in the order of the calls. Waits for the previous response only if the driver does not support
-   * pipelining. If any statement fails, the branch votes to abort the transaction.
+   * Keeps the order of the calls, and waits for the previous response only if the driver does not support pipelining. A
+   * failed statement is a vote to abort.
    */
   #send(
     writes: boolean,
@@ -660,12 +639,10 @@ export class PostgresBranch implements Branch {
       const statement = await buildStatement()
       this.#assertCanSend('a statement')
       const { text, values, rows, earlierValues, inOriginalZone } = statement
-      // Only raw SQL needs the check for a prepared statement whose parameter types are outdated. A statement that Headrace
-      // builds for a database method verifies its column types itself.
+      // Only raw SQL needs the check for outdated parameter types. A database method's statement verifies its own types.
       const locks = table === undefined && values.length > 0 ? this.#lockToken : undefined
       const zone = this.#clientZone
-      // Do not send the statement that sets the time zone to UTC ahead of a savepoint statement, because PostgreSQL would refuse
-      // it in a failed transaction.
+      // Do not set the time zone ahead of a savepoint statement, because a failed transaction would refuse that.
       const first = before ?? (zone === null ? [] : [setUtcSql])
       const pipelined = this.#pipelined
       const ending = opensScope ? this.#scope.takeEnding() : []
@@ -715,7 +692,7 @@ export class PostgresBranch implements Branch {
     return running
   }
 
-  /** Tracks a running call. Even if a handler does not await the call, the branch waits for it and fails if it fails. */
+  /** Even if a handler does not await the call, the branch waits for it and fails if it fails. */
   #track(call: Promise<void>): void {
     const tracked = call.finally(() => this.#running.delete(tracked))
     this.#running.add(tracked)
@@ -744,10 +721,7 @@ export class PostgresBranch implements Branch {
     return this.#state !== 'open' && this.#state !== 'closing'
   }
 
-  /**
-   * Throws if the branch can no longer send statements. Call it immediately before each send, because the branch may
-   * have failed or ended while the statement was queued.
-   */
+  /** Call this immediately before each send, because the branch may have failed or ended while the statement was queued. */
   #assertCanSend(action: string): void {
     if (this.#hasEnded()) throw this.#closedError()
     if (this.#abortError !== null) throw this.#abortError
@@ -774,10 +748,7 @@ export class PostgresBranch implements Branch {
   }
 }
 
-/**
- * Returns the cancellation error `reason`. If the cancelled statement was waiting for a lock, adds the locked table and
- * row to the error's details.
- */
+/** If the cancelled statement was waiting for a lock, adds the locked table and row to the details of `reason`. */
 function withLockedTable(reason: HeadraceError, error: unknown): HeadraceError {
   if (!HeadraceError.is(error) || error.details?.['lockedTable'] === undefined) return reason
   const { database, lockedTable, lockedRow } = error.details

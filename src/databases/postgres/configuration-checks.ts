@@ -6,11 +6,11 @@ import { engineFindings, hasCitusColumn } from './engine-checks.ts'
 import { checkTables } from './system-tables/version-and-access-checks.ts'
 import type { SystemSchema } from './system-tables/schema.ts'
 
-/** The oldest supported PostgreSQL version, in the format of `server_version_num`. */
+/** In the format of `server_version_num`. */
 const versionMin = 120_000
-/** The lowest recommended value of `max_prepared_transactions`. A few nodes can exhaust a lower limit. */
+/** A few nodes can exhaust a lower `max_prepared_transactions`. */
 const preparedRecommendedMin = 16
-/** The age, in minutes, after which a prepared transaction is considered orphaned. */
+/** A prepared transaction of this age is considered orphaned. */
 const orphanMinutes = 5
 
 const settingsQuery = `select current_setting('server_version') as version, current_setting('server_version_num')::int as version_num,

@@ -1,9 +1,8 @@
 /**
  * Hands out the pooled connections of one PostgreSQL database. A connection to a standby server is never handed out.
  *
- * Each branch (this database's part of a transaction) holds one slot of a semaphore while it uses a connection. Once
- * prepared branches may exist, one slot is reserved, so that a connection is available to commit or roll back those
- * branches.
+ * Each branch holds one slot of a semaphore while it uses a connection. Once prepared branches may exist, one slot is
+ * reserved, so that a connection is available to commit or roll back those branches.
  */
 import { poolTimeoutMessage, postgresError } from '../../connections/postgres/errors.ts'
 import type { ConnectionPool } from '../../connections/postgres/pool.ts'
@@ -16,15 +15,9 @@ import { abortError } from '../sql/abort-error.ts'
 export class Connections {
   readonly pool: ConnectionPool
   readonly #name: string
-  /**
-   * Limits the number of branches that hold a connection. Branches wait on this semaphore and not in the pool, so that
-   * transaction management calls such as COMMIT PREPARED do not queue behind them.
-   */
+  /** Branches wait here and not in the pool, so that calls such as COMMIT PREPARED do not queue behind them. */
   readonly #slots: Semaphore
-  /**
-   * The state of the connection slot that is reserved for finishing prepared branches. 'owed' means that the next slot
-   * to be released becomes the reserved slot.
-   */
+  /** 'owed' means that the next slot to be released becomes the reserved slot. */
   #reserve: 'needless' | 'possible' | 'owed' | 'kept'
 
   /** `branchesMax` is the maximum number of concurrent transactions, if the caller enforces such a limit. */
@@ -32,8 +25,7 @@ export class Connections {
     this.pool = pool
     this.#name = pool.options.name
     this.#slots = new Semaphore(slots)
-    // If the pool has a connection for every transaction, none needs to be reserved for finishing prepared branches. COMMIT
-    // PREPARED or ROLLBACK PREPARED can use the connection that the prepared branch released.
+    // If the pool has a connection for every transaction, COMMIT PREPARED can use the one that its branch released.
     this.#reserve = pool.max > 1 && pool.max < branchesMax ? 'possible' : 'needless'
   }
 
@@ -42,18 +34,12 @@ export class Connections {
     return new Connections(this.pool, slots, slots)
   }
 
-  /**
-   * Acquires a connection from the pool. `signal` cancels the wait. Rejects if the PostgreSQL server is a replica,
-   * because a replica may return stale data.
-   */
+  /** `signal` cancels the wait. Rejects if the server is a replica, because a replica may return stale data. */
   acquire(signal?: AbortSignal): Promise<PostgresConnection> {
     return withAbort(this.#acquireFromPrimary(), signal, () => this.#throwAborted(signal), release)
   }
 
-  /**
-   * Acquires a connection like `acquire`, but never uses the capacity that is reserved for committing or rolling back
-   * prepared branches.
-   */
+  /** Like `acquire`, but never uses the reserved slot. */
   async acquireForBranch(signal?: AbortSignal): Promise<PostgresConnection> {
     const remainingMs = this.#slots.tryAcquire() ? null : await this.#waitForSlot(signal)
     try {
@@ -68,10 +54,7 @@ export class Connections {
     }
   }
 
-  /**
-   * Permanently reserves one connection slot for committing or rolling back prepared branches. Otherwise, branches that
-   * wait for a row locked by a prepared branch could occupy every connection.
-   */
+  /** Reserves the slot permanently. Otherwise, branches that wait for a prepared branch's row could take every connection. */
   reserve(): void {
     if (this.#reserve === 'possible') this.#reserve = this.#slots.tryAcquire() ? 'kept' : 'owed'
   }
@@ -81,7 +64,7 @@ export class Connections {
     else this.#slots.release()
   }
 
-  /** Waits for a free connection slot, and returns how many milliseconds of `connectTimeoutMs` remain. */
+  /** Returns how many milliseconds of `connectTimeoutMs` remain. */
   async #waitForSlot(signal: AbortSignal | undefined): Promise<number> {
     const { lifetime, options } = this.pool
     const deadline = performance.now() + options.connectTimeoutMs
@@ -93,7 +76,7 @@ export class Connections {
       return Math.max(0, Math.ceil(deadline - performance.now()))
     } catch (error) {
       cancellation.abort(null)
-      // The semaphore may have granted a connection slot in the same turn of the event loop in which the wait was cancelled.
+      // The slot may have been granted in the same turn of the event loop in which the wait was cancelled.
       if (await slot) this.#releaseSlot()
       throw error
     }

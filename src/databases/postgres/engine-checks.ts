@@ -9,7 +9,6 @@ import type { Finding } from '../participant-contract.ts'
 /** A select column that is true if the database has the extension Citus. A query that is sent anyway can carry the column. */
 export const hasCitusColumn = "to_regclass('pg_catalog.pg_dist_partition') is not null as has_citus"
 
-/** The maximum number of tables that the finding names. */
 const namesMax = 3
 
 /**

@@ -8,10 +8,7 @@ import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 
 const epochLockMax = 2 ** 31
 
-/**
- * Returns the number that identifies an owner's advisory locks in the database. It is the first half of the lock key,
- * and the epoch is the second.
- */
+/** Returns the first half of the key of an owner's advisory locks. The epoch is the second. */
 export const lockIdOf = (owner: string): number => hash32(owner) >>> 1
 
 export const lockValues = (lock: number, epoch: number): string[] => [String(lock), String(epoch % epochLockMax)]
@@ -24,9 +21,8 @@ export const holdEpochLock = (lock: number, epoch: number): PipelineStatement =>
 })
 
 /**
- * Builds the statement that terminates the sessions of older epochs. Epochs in lock keys wrap around, so an epoch
- * counts as older only if it is behind by at most half of the number range. An owner that is paused before this
- * statement and resumes later therefore cannot terminate a newer owner.
+ * Epochs in lock keys wrap around, so an epoch counts as older only if it is behind by at most half of the number
+ * range. An owner that is paused before this statement and resumes later therefore cannot terminate a newer owner.
  */
 export const terminateOlderSessions = (lock: number, epoch: number): PipelineStatement => ({
   text: `select pg_terminate_backend(pid) from pg_locks

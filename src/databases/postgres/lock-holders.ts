@@ -10,7 +10,6 @@ import type { Row } from '../contract.ts'
 import type { LockedResource, LockHolder } from '../participant-contract.ts'
 import { splitTableName } from '../sql/validate-sql-input.ts'
 
-/** The maximum number of lock-holding transactions to examine, oldest first. */
 const transactionsMax = 200
 
 /**

@@ -129,10 +129,9 @@ export function resolveOptions(name: string, options: PostgresOptions): Resolved
   return { ...(Object.fromEntries(numbers) as Bounds), settings, pool, schema, headraceSchema, isolation, pipeline, pooler: options.pooler }
 }
 
-/** The maximum number of shards. Each shard is one partition. */
 const shardsMax = 256
 
-/** Returns the options of each shard. Throws 'option-invalid'. */
+/** Throws 'option-invalid'. */
 export function shardOptionsOf(name: string, { urls, ...common }: PostgresOptions): PostgresOptions[] {
   const refuse = (problem: string): never => {
     throw new HeadraceError('option-invalid', `The urls of PostgreSQL '${name}' ${problem}`)
@@ -148,7 +147,6 @@ export function shardOptionsOf(name: string, { urls, ...common }: PostgresOption
   })
 }
 
-/** Returns a copy of the options that is safe to display, with the password in the URL redacted. */
 export function redactOptions(options: PostgresOptions): Readonly<Record<string, unknown>> {
   const { url, urls, ...others } = options
   const redact = (each: string): string => redactUrl(standardPostgresUrl('PostgreSQL', each))

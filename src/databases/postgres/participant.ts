@@ -76,13 +76,11 @@ import {
 import { lastVersion, versionRefusal } from '../../connections/migration-steps.ts'
 
 const timeoutMsMax = 3_600_000
-/** The shortest statement timeout that is set on the session, in milliseconds. A shorter timeout is set only for a single transaction. */
+/** A shorter statement timeout is set only for a single transaction, and not on the session. */
 const sessionTimeoutMsMin = 2_000
-/** How long one migration attempt waits for a table lock, in milliseconds. This is well below the default timeout of a handler. */
+/** This wait for a table lock is well below the default timeout of a handler. */
 const migrationLockWaitMs = 200
-/** The maximum number of transactions whose commit markers and decisions are deleted in one statement. */
 const deleteBatchMax = 1_000
-/** The most connections that `lookup` uses at a time. */
 const lookupsMax = 3
 /** The connections of a small pool that `lookup` leaves to a batch and to the heartbeats of a node. */
 const keptFromLookups = 2
@@ -94,10 +92,7 @@ export class PostgresParticipant implements Participant {
   readonly reader: ReadDatabase
   readonly snapshots: SnapshotSource
   readonly openReadScope: () => ReadDatabase
-  /**
-   * Inserts the schema name into statements on Headrace's tables. Callers of `acquireConnection` must pass their
-   * statements through this object.
-   */
+  /** Callers of `acquireConnection` must pass their statements on Headrace's tables through this object. */
   readonly systemSchema: SystemSchema
   readonly #options: ResolvedOptions & MigrationOptions
   readonly #branches: Connections
@@ -156,10 +151,7 @@ export class PostgresParticipant implements Participant {
     this.snapshots = snapshots
   }
 
-  /**
-   * True if the server allows prepared transactions. Before the first connection, the value is assumed to be true. If
-   * that assumption is wrong, `prepare` reports an error.
-   */
+  /** Assumed to be true before the first connection. If that is wrong, `prepare` reports an error. */
   get canPrepare(): boolean {
     return this.#preparedMax !== 0
   }
@@ -188,8 +180,7 @@ export class PostgresParticipant implements Participant {
       throw this.systemSchema.mapError(error)
     }
     const { isolation, idleTimeoutMs, lockTimeoutMs } = this.#options
-    // Set the statement timeout for the whole session only if it is also long enough for calls such as COMMIT PREPARED, which use
-    // the same connections.
+    // A timeout for the whole session must also be long enough for calls such as COMMIT PREPARED.
     const setsSessionTimeouts = !isShared && start.statementTimeoutMs >= Math.max(sessionTimeoutMsMin, 2 * lockTimeoutMs)
     return PostgresBranch.begin({
       name: this.name,
@@ -228,15 +219,15 @@ export class PostgresParticipant implements Participant {
   }
 
   /**
-   * Checks that the server has free disk space. With such a small `work_mem`, the server spills the generated series to
-   * a temporary file. The check needs no privilege and leaves no data behind.
+   * With such a small `work_mem`, the server spills the series to a temporary file. This needs no privilege and leaves
+   * no data.
    */
   async checkRoom(): Promise<void> {
     const text = "select count(*) from generate_series(length(set_config('work_mem', '64kB', true)), 80000)"
     await this.query([cachedPart(text)])
   }
 
-  /** Acquires a connection for long-term use. The caller has the server session to itself, unless the connection goes through a pooler. */
+  /** For long-term use. The caller has the server session to itself, unless the connection goes through a pooler. */
   acquireConnection(): Promise<PostgresConnection> {
     return this.#branches.acquire()
   }
@@ -326,8 +317,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
   }
 
   /**
-   * Terminates the sessions of earlier epochs, because they may still hold row locks. The server may deny this for
-   * sessions of another role. Such sessions are left to their own timeouts.
+   * Sessions of earlier epochs may still hold row locks. If the server denies this for another role's sessions, they
+   * are left to their own timeouts.
    */
   async terminateOlderSessions(lock: number, epoch: number): Promise<void> {
     try {
@@ -385,10 +376,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     return rows.every(({ value }) => Number(value) < lastVersion(systemTables))
   }
 
-  /**
-   * Upgrades Headrace's own tables to the version that a home needs, without running the app's schema. Throws
-   * 'tables-outdated' if the account lacks the privileges.
-   */
+  /** Does not run the app's schema. Throws 'tables-outdated' if the account lacks the privileges. */
   async applyPendingSteps(maxElapsedMs: number): Promise<void> {
     const script = stepsScript(this.systemSchema.schema, migrationLockWaitMs)
     try {
@@ -406,10 +394,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     return this.#runMigration((connection) => connection.script(script, 'call', migrationMsMax))
   }
 
-  /**
-   * Moves Headrace's tables to the schema `to`. `sharedTables` lists the tables of other components, such as queues and
-   * locks, to move in the same transaction.
-   */
+  /** `sharedTables` are the tables of other components, such as queues and locks, to move in the same transaction. */
   async move(to: string, sharedTables: readonly SharedTables[] = []): Promise<string[]> {
     checkSchemaName('--schema', to)
     const database = `PostgreSQL '${this.name}'`
@@ -504,7 +489,7 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     return result.rows
   }
 
-  /** Runs the statements as one transaction, and resolves when the commit is on disk. Waits at most `lockTimeoutMs` for a lock. */
+  /** Runs one transaction, and resolves when the commit is on disk. Waits at most `lockTimeoutMs` for a lock. */
   #runDurably(connection: PostgresConnection, text: string): Promise<Result[]> {
     return connection.script(
       `set local lock_timeout = ${this.#options.lockTimeoutMs}; set local synchronous_commit = on; ${this.systemSchema.qualifySql(text)}`,
@@ -514,8 +499,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
   }
 
   /**
-   * Verifies that Headrace's tables have a supported version. Until one check has succeeded, every branch runs the
-   * check on its own connection, because another branch's connection may be unresponsive.
+   * Until one check has succeeded, every branch runs the check itself, because another branch's connection may be
+   * unresponsive.
    */
   async #verifyVersion(connection: PostgresConnection): Promise<void> {
     if (!this.systemSchema.isResolved) await this.systemSchema.resolve(connection)
@@ -559,8 +544,8 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
       return await use(connection)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'tables-missing' || error.cause === undefined) throw error
-      // One of Headrace's tables is missing. Either the tables have moved to another schema, or the missing table comes with an
-      // upgrade of the tables. That upgrade is still pending, or another process has just run it.
+      // Either the tables have moved to another schema, or the missing table comes with an upgrade that is still
+      // pending or that another process has just run.
       await systemSchema.resolve(connection)
       const isAdded = mentionsAddedTable(error.message)
       if (!isAdded && systemSchema.isResolved && systemSchema.schema === schema) throw error

@@ -23,16 +23,13 @@ export class PipelinedCalls {
     return call.response.promise
   }
 
-  /** Resolves each call with its share of `results`. `results` must start with the result of the first call's first statement. */
+  /** `results` must start with the result of the first call's first statement. */
   resolve(results: readonly Result[]): void {
     let next = 0
     for (const { parts, response } of this.#calls) response.resolve(parts.map(() => results[next++] ?? noResult))
   }
 
-  /**
-   * Rejects the pipelined database call whose statement caused the error, if there is such a call. The batch then
-   * records that call as its first failure.
-   */
+  /** Rejects the call whose statement caused the error, if any. The batch then records that call as its first failure. */
   rejectFailedCall(error: unknown): void {
     const failed = failedStatements.get((error as Error).cause as object)
     this.#calls.find(({ parts }) => failed !== undefined && parts.includes(failed))?.response.reject(error)

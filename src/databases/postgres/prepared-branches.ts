@@ -1,6 +1,5 @@
 /**
- * Commits and rolls back prepared branches. A branch is this database's part of a transaction. Any process may call
- * these operations at any time, and may repeat them.
+ * Commits and rolls back prepared branches. Any process may call these operations at any time, and may repeat them.
  *
  * If COMMIT PREPARED does not find a branch, that does not show how the branch ended. Only the branch's commit marker,
  * a row in `headrace_branch`, shows this:
@@ -27,16 +26,10 @@ import type { PipelineStatement, Result } from '../../connections/postgres/pipel
 import type { SystemSchema } from './system-tables/schema.ts'
 import { preparedName, markAbortedSql, selectMarker } from './system-tables/statements.ts'
 
-/**
- * The maximum number of locally prepared branches to remember. Beyond this limit, the oldest entry is evicted, and
- * finishing that branch requires a query to check which database and marker table it belongs to.
- */
+/** Beyond this limit, the oldest gid is evicted from `#preparedHere`. */
 const rememberedMax = 10_000
 
-/**
- * Selects the transaction names in $1 that are prepared in another database, or whose commit marker is in a table other
- * than $2. This query never waits for a lock.
- */
+/** Selects the names in $1 that are prepared in another database, or whose marker is not in $2. Never waits for a lock. */
 const selectForeign = `with locks as (select virtualtransaction, transactionid, relation from pg_locks)
 select gid from pg_prepared_xacts where gid = any($1::text[]) and (database <> current_database() or (
   select bool_and(marker.relation <> $2::text::regclass) from locks as own join locks as marker using (virtualtransaction)
@@ -50,27 +43,20 @@ export interface PreparedHost {
   withConnection<T>(run: (connection: PostgresConnection) => Promise<T>): Promise<T>
   /** Runs a read outside of any transaction. Never returns rows from a server that has become read-only. */
   queryRows(text: string, values: PipelineStatement['values']): Promise<readonly Row[]>
-  /**
-   * Runs the statements as one transaction, and resolves when the commit is on disk. Waits only briefly for locks that
-   * other transactions hold.
-   */
+  /** Runs one transaction, and resolves when the commit is on disk. Waits only briefly for locks. */
   runDurably(connection: PostgresConnection, text: string): Promise<Result[]>
 }
 
 export class PreparedBranches {
   readonly #host: PreparedHost
-  /**
-   * The gids of the branches that this participant has prepared. Before a branch is committed or rolled back, a query
-   * normally checks that it does not belong to another copy of Headrace's tables on the same server. These branches
-   * need no such check, which saves one round trip per transaction.
-   */
+  /** These branches need no check that they belong to a copy of Headrace's tables, which saves a round trip per transaction. */
   readonly #preparedHere = new Set<string>()
 
   constructor(host: PreparedHost) {
     this.#host = host
   }
 
-  /** Records that this participant is about to prepare the branch with this gid. */
+  /** Call this before the branch is prepared. */
   markPreparedHere(gid: string): void {
     this.#preparedHere.add(gid)
     if (this.#preparedHere.size > rememberedMax) this.#preparedHere.delete(this.#preparedHere.values().next().value as string)
@@ -90,8 +76,8 @@ export class PreparedBranches {
   async rollback(gid: string): Promise<void> {
     checkGid(gid)
     await this.#host.withConnection(async (connection) => {
-      // Roll back first, because a prepared branch holds the lock on its commit marker. Then write the marker as aborted, so that
-      // a branch that is not prepared yet fails when it inserts its own marker.
+      // Roll back first, because a prepared branch locks its marker. The aborted marker then fails a branch that is not
+      // prepared yet.
       let end: BranchEnd | 'busy' = 'busy'
       for (let attempt = 0; attempt < 2 && end === 'busy'; attempt++) {
         await this.#finish(connection, 'rollback', gid)
@@ -145,7 +131,7 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
     return rows.map(({ gid }) => String(gid))
   }
 
-  /** Runs COMMIT PREPARED or ROLLBACK PREPARED. Returns false if no such branch is prepared. */
+  /** Returns false if no such branch is prepared. */
   async #finish(connection: PostgresConnection, action: 'commit' | 'rollback', gid: string): Promise<boolean> {
     const { name, deadlineMs } = this.#host
     const prepared = preparedName(gid, name)
@@ -156,16 +142,13 @@ where database = current_database() and left(gid, length($1)) = $1 and right(gid
     } catch (error) {
       const state = sqlState((error as HeadraceError).cause)
       if (state === '42704') return false
-      // Another session is committing or rolling back this branch, or the session that prepared the branch has not released it yet.
+      // Another session is finishing this branch, or the session that prepared it has not released it yet.
       if (state === '55000') throw this.#busyError(gid)
       throw error
     }
   }
 
-  /**
-   * Inserts the branch's commit marker as 'aborted' unless a marker exists, and returns the stored state. Returns
-   * 'busy' if another transaction locks the marker for longer than the lock timeout.
-   */
+  /** Inserts an 'aborted' marker unless a marker exists, and returns the stored state, or 'busy' after a lock timeout. */
   async #markAborted(connection: PostgresConnection, gid: string): Promise<BranchEnd | 'busy'> {
     try {
       const results = await this.#host.runDurably(connection, markAbortedSql(gid, this.#host.name))

@@ -29,7 +29,7 @@ import { uncachedPart } from './system-tables/statements.ts'
 
 export interface ReaderContext {
   readonly name: string
-  /** The connections to read from. They are read-only if Headrace created the pool. Connections from the user's pool can also write. */
+  /** Read-only if Headrace created the pool. Connections from the user's pool can also write. */
   readonly connections: Connections
   readonly catalog: TableMetadataCache
   readonly methods: DatabaseMethods
@@ -66,8 +66,8 @@ export function postgresReader({ name, connections, catalog, methods, statementT
   }
 
   /**
-   * Runs one read in a transaction that is rolled back, because even a view or a policy may change a setting of the session.
-   * Returns null if the server has become read-only, in which case the caller must retry on another connection.
+   * The read is rolled back, because even a view or a policy may change a setting. Returns null if the server has
+   * become read-only. The caller must then retry on another connection.
    */
   async function send(connection: PostgresConnection, call: MethodCall): Promise<CallResult | null> {
     const { text, values, rows, inOriginalZone, read } = await statementOf(call, catalog, connection)
@@ -92,7 +92,7 @@ export function postgresReader({ name, connections, catalog, methods, statementT
 
   const read = (call: MethodCall): Promise<CallResult> => onConnection((connection) => send(connection, call))
 
-  /** Runs one read after the statements of `settings`, in a transaction that is rolled back. Returns null like `send`. */
+  /** Like `send`, after the statements of `settings`. */
   async function sendWith(connection: PostgresConnection, ...[settings, call, probe]: ScopedRead): Promise<ScopedResult | null> {
     const preamble = [...beginOn(connection), ...settings.statements]
     // The metadata of a table must be read under the settings, so they cannot be in the same message as the statement.

@@ -9,7 +9,7 @@
 import { isUtc } from '../../connections/postgres/original-zone.ts'
 
 export const settings = Object.entries({
-  // A `timestamp` without a time zone is read as UTC, so `now()` must also write UTC. In other time zones, a local time can be ambiguous.
+  // A `timestamp` without a time zone is read as UTC, so `now()` must also write UTC. A local time can be ambiguous.
   timezone: 'UTC',
   datestyle: 'ISO',
   intervalstyle: 'postgres',
@@ -19,23 +19,20 @@ export const settings = Object.entries({
   array_nulls: 'on',
 })
 
-/** Applies the settings to a whole session. Use this only for a session that Headrace does not share with other clients. */
+/** Only for a session that Headrace does not share with other clients. */
 export const sessionSettingsSql = settings.map(([name, value]) => `set ${name} = '${value}'`).join('; ')
 
-/** Applies the settings to one transaction, for a session that is shared with other clients. */
+/** For a session that is shared with other clients. */
 export const transactionSettings: readonly string[] = settings.map(([name, value]) => `set local ${name} = '${value}'`)
 
 /**
- * Sets the time zone to UTC. This is the only session setting that is omitted when the app uses the raw `pg` client,
- * because `pg` reads and writes a `timestamp` in the time zone of the process.
+ * This is the only setting that is omitted when the app uses the raw `pg` client, because `pg` reads and writes a
+ * `timestamp` in the time zone of the process.
  */
 export const setUtcSql = "set local timezone = 'UTC'"
 
-/** Returns the statement that restores the session's original time zone, or null if that time zone is UTC. */
+/** Returns null if the session's original time zone is UTC. */
 export const restoreZoneSql = (zone: string): string | null => (isUtc(zone) ? null : `set local timezone = '${zone.replaceAll("'", "''")}'`)
 
-/**
- * Applies `transactionSettings` in a single statement, which is cheaper. This statement is a SELECT, so it takes the
- * transaction's snapshot, and SET TRANSACTION cannot follow it.
- */
+/** A cheaper form of `transactionSettings`. As a SELECT, it takes the snapshot, so SET TRANSACTION cannot follow it. */
 export const transactionSettingsQuery = `select ${settings.map(([name, value]) => `set_config('${name}', '${value}', true)`).join(', ')}`

@@ -6,16 +6,10 @@ import type { CompiledQuery, SqlParameter } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Template } from './list-parameters.ts'
 
-/**
- * Matches placeholders. Also matches string literals, quoted identifiers and comments, so that a `?` or `$1` inside
- * them is not mistaken for a placeholder.
- */
+/** Also matches strings, quoted names and comments, so that a `?` or `$1` inside them is not mistaken for a placeholder. */
 const tokenPattern = /'[^']*'|"[^"]*"|`[^`]*`|--[^\n]*|\/\*[\s\S]*?\*\/|\$(\d+)|\?/g
 
-/**
- * Splits a compiled query into the form of a tagged template: the pieces of text between the values, and the values.
- * Throws 'statement-refused' if the numbers of placeholders and values differ.
- */
+/** Throws 'statement-refused' if the numbers of placeholders and values differ. */
 export function templateOf(query: CompiledQuery): Template<SqlParameter> {
   const { sql } = query
   const parameters = ('parameters' in query ? query.parameters : query.params) as readonly SqlParameter[]

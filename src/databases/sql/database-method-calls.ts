@@ -35,17 +35,15 @@ import type { CompiledQuery, Database, ReadDatabase, Row, SqlValue } from '../co
  */
 export const bufferedRows = new WeakSet<readonly unknown[]>()
 
-/** Runs one database call. Resolves with the rows for a read, and with the number of changed rows for a write. */
+/** Resolves with the rows for a read, and with the number of changed rows for a write. */
 type RunCall = (call: MethodCall) => Promise<readonly Row[] | number>
 
-/** Creates a read-only database API that passes each call to `run`. */
 export function readerOf(run: RunCall): ReadDatabase {
   // A query writes nothing and has no vote, so an ORM's savepoints and recorded failures have no effect.
   const hasNoEffect = (call: MethodCall): boolean => call.method === 'sql' && (call.orm?.savepoint ?? call.orm?.failure) !== undefined
   return readMethodsOf((call) => (hasNoEffect(call) ? Promise.resolve([]) : run(call)), false)
 }
 
-/** Creates the read-write database API of a transaction, which passes each call to `send`. */
 export function databaseOf(send: RunCall): Database {
   const savepoints = new OrmSavepoints()
   const run: RunCall = (call) => send(savepoints.check(call))
@@ -53,8 +51,7 @@ export function databaseOf(send: RunCall): Database {
     rows.length === 0
       ? Promise.resolve(0)
       : (allowUnawaited(run(bufferedRows.has(rows) ? { ...call, isBuffered: true } : call)) as Promise<number>)
-  // This object is created for every batch. Its fields are copied explicitly, because an object spread with additional fields is
-  // slow on Node 20.
+  // This object is created for every batch, and an object spread with additional fields is slow on Node 20.
   const { sql, run: runCompiled, selectIn } = readMethodsOf(run, true)
   return {
     sql,
@@ -138,22 +135,16 @@ function compiledCallOf(query: CompiledQuery | OrmQuery): SqlCall {
 
 const listOf = (key: string | readonly string[]): readonly string[] => (typeof key === 'string' ? [key] : key)
 
-/**
- * Prevents an unhandled rejection, which would terminate the process, if a handler does not await a database call. A
- * failure of the call still fails the transaction.
- */
+/** A call that a handler does not await must not become an unhandled rejection. Its failure still fails the transaction. */
 export function allowUnawaited<T>(call: Promise<T>): Promise<T> {
   call.catch(() => undefined)
   return call
 }
 
-/**
- * Returns true for a number outside of the safe integer range. An engine may receive different digits for such a number
- * than for the bigint that equals it.
- */
+/** An engine may receive different digits for an unsafe integer than for the bigint that equals it. */
 const isInexact = (value: SqlValue): boolean => typeof value === 'number' && Math.abs(value) > Number.MAX_SAFE_INTEGER
 
-/** Converts composite keys into rows that contain only the key columns, and removes duplicate keys. */
+/** Converts composite keys into rows, and removes duplicate keys. */
 function keyRowsOf(columns: readonly string[], keys: readonly (readonly SqlValue[])[]): readonly Row[] {
   checkCompositeKeys(columns, keys)
   const distinct = new Map(keys.map((key) => [key.some(isInexact) ? key : keyText(key), key]))

@@ -2,17 +2,14 @@
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** The allowed database names. A database name becomes part of identifiers on the servers, and must fit into the columns that store it. */
+/** A database name becomes part of identifiers on the servers, and must fit into the columns that store it. */
 const namePattern = /^[a-z][a-z0-9_-]{0,31}$/
 
 interface HandleOptions {
   readonly schema?: string | readonly string[] | undefined
 }
 
-/**
- * Validates the name and the options of a database. `engine` is the engine's name in error messages. If `allowsSteps`
- * is true, the `schema` option may be a list of migration steps. Throws 'option-invalid' or 'option-unknown'.
- */
+/** With `allowsSteps`, the `schema` option may be a list of migration steps. Throws 'option-invalid' or 'option-unknown'. */
 export function checkHandleOptions(
   engine: string,
   name: string,
@@ -37,10 +34,7 @@ export function checkHandleOptions(
     )
 }
 
-/**
- * Returns the error for a server database that has neither a URL nor a pool. Such a database can be declared, because a
- * test app or `--url` may supply the URL, but it cannot be opened.
- */
+/** A database without a URL or a pool can be declared, because a test app or `--url` may supply the URL, but not opened. */
 export function missingUrlError(engine: string, name: string): HeadraceError {
   return new HeadraceError(
     'option-invalid',

@@ -8,10 +8,7 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { SqlParameter, SqlValue } from '../contract.ts'
 
-/**
- * The maximum total number of values in the lists of one statement. SQLite allows 32,766 parameters, and padding can
- * almost double the length of a list.
- */
+/** Counts all lists of a statement. SQLite allows 32,766 parameters, and padding can almost double a list's length. */
 const listValuesMax = 16_000
 
 export interface Template<Value> {
@@ -30,15 +27,9 @@ const isSoleInOperand = (parts: readonly string[], position: number): boolean =>
   inOpeningPattern.test(parts[position] ?? '') && /^\s*\)/.test(parts[position + 1] ?? '')
 
 export interface ListExpansionOptions {
-  /**
-   * Returns the SQL to put between the parentheses of IN for an empty list, given the text before and after the list.
-   * Default: an empty string.
-   */
+  /** Returns the SQL between the parentheses of IN for an empty list, given the text around it. Default: an empty string. */
   readonly empty?: (before: string, after: string) => string
-  /**
-   * If true, each list is padded to a power-of-two length by repeating its last value. This keeps the number of
-   * distinct prepared statements small.
-   */
+  /** If true, a list repeats its last value up to a power-of-two length, so that few distinct statements are prepared. */
   readonly pads?: boolean
 }
 

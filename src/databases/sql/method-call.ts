@@ -5,10 +5,7 @@ import type { Selection } from '../selection-contract.ts'
 import type { TableSchema } from '../table-contract.ts'
 import type { Template } from './list-parameters.ts'
 
-/**
- * One call of a database method. `Rows` is the engine's representation of rows. For example, SQLite uses packed rows
- * (`databases/sqlite/methods/flattened-row-values.ts`).
- */
+/** `Rows` is the engine's representation of rows, such as SQLite's packed rows. */
 export type MethodCall<Rows = readonly Row[]> = SqlCall | TableCall<Rows>
 
 export interface SqlCall extends Template<SqlParameter> {

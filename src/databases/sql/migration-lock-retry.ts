@@ -7,14 +7,14 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
-/** The timeout of one migration attempt, in milliseconds. It is long because a migration may rebuild a large table. */
+/** The timeout of one attempt is long, because a migration may rebuild a large table. */
 export const migrationMsMax = 600_000
 
 export interface MigrationRetryOptions {
   /** The label of the database in error messages, such as PostgreSQL 'stock'. */
   readonly database: string
   readonly lifetime: Lifetime
-  /** How long the engine lets one attempt wait for a lock, in milliseconds. */
+  /** How long the engine lets one attempt wait for a lock. */
   readonly lockWaitMs: number
   /** No new attempt starts after this many milliseconds have elapsed. */
   readonly maxElapsedMs: number
@@ -24,7 +24,6 @@ export interface MigrationRetryOptions {
 export const lockErrorCodes: ReadonlySet<string> = new Set(['sql-busy', 'row-locked', 'sql-conflict'])
 const isLockError = (error: unknown): error is HeadraceError => HeadraceError.is(error) && lockErrorCodes.has(error.code)
 
-/** Runs `migrate`, and retries it while other transactions hold locks on its tables. */
 export async function retryWhileLocked(
   migrate: () => Promise<void>,
   { database, lifetime, lockWaitMs, maxElapsedMs }: MigrationRetryOptions,

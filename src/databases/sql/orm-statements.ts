@@ -4,7 +4,7 @@ import type { ReadDatabase } from '../contract.ts'
 import { violationOf } from '../failure-contract.ts'
 import { type OrmEngine, type OrmOptions, ormTopLevels } from '../orm-contract.ts'
 
-/** Returns the options of an ORM's statement, or throws if the statement must not be sent to this engine. */
+/** Throws if the statement must not be sent to this engine. */
 export function ormOptionsFor<Engine extends OrmEngine>(engine: Engine, orm: OrmOptions, database: string): OrmOptions<Engine> {
   if (orm.failure !== undefined) throw orm.failure
   if (orm.engine === engine) return orm as OrmOptions<Engine>

@@ -4,7 +4,7 @@ import { microsecondsOf } from '../../std/precise-dates.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
 import type { NonNull, Rank } from '../table-contract.ts'
 
-/** Returns a negative number if `a` is sorted before `b`, 0 if they are equal, and else a positive number. Both must be of one column. */
+/** Compares in ascending order. Both ranks must be of one column. */
 export function compareRanks(a: Rank, b: Rank): number {
   if (typeof a === 'number' && typeof b === 'number') return compare(a, b)
   if (typeof a === 'string') return typeof b === 'string' ? compare(a, b) : 1

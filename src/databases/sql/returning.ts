@@ -6,16 +6,10 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 
-/**
- * The name of the result column that lists the input rows that a returned row belongs to. Its value is a
- * comma-separated list of 1-based positions.
- */
+/** This result column lists the 1-based positions of a row's input rows, separated by commas. */
 export const positionsColumn = 'headrace_places'
 
-/**
- * Returns one entry for each of the `count` input rows, in input order. An entry is null if the engine returned no row
- * for that input row.
- */
+/** An entry is null if the engine returned no row for that input row. */
 export function inInputOrder(returnedRows: readonly Row[], count: number, table: string): (Row | null)[] {
   const rows = new Array<Row | null>(count).fill(null)
   for (const { [positionsColumn]: positions, ...row } of returnedRows) {
@@ -27,10 +21,7 @@ export function inInputOrder(returnedRows: readonly Row[], count: number, table:
   return rows
 }
 
-/**
- * Throws 'sql-failed' if the database returned no row for one of the input rows. `positions` are the numbers of those
- * input rows. An engine must call this function at a point where an error also fails the transaction.
- */
+/** Throws 'sql-failed' if one of the `positions` has no row. Call this where an error also fails the transaction. */
 export function assertAllReturned(returnedRows: readonly Row[], positions: readonly number[], table: string): void {
   const found = new Set(returnedRows.flatMap((row) => String(row[positionsColumn]).split(',').map(Number)))
   const missing = positions.find((position) => !found.has(position))

@@ -6,18 +6,14 @@ import { isDate } from '../../std/date.ts'
 import type { SqlValue } from '../contract.ts'
 import { instantText } from '../../std/precise-dates.ts'
 
-/**
- * Returns the same string for two keys exactly when their values have the same types and contents. Numbers and bigints
- * count as the same type.
- */
+/** Two keys give the same string exactly when their values have equal types and contents. A bigint counts as a number. */
 export function keyText(values: readonly (SqlValue | undefined)[]): string {
   return values.map(valueText).join('\0')
 }
 
 function valueText(value: SqlValue | undefined): string {
   if (typeof value === 'string') return `string:${value.includes('\0') ? value.replaceAll('\0', '\0\0') : value}`
-  // A plain `String(value)` is not enough: it rounds the digits of a large number, drops the milliseconds of a date, and decodes
-  // a `Buffer` as UTF-8.
+  // `String(value)` would round a large number, drop the milliseconds of a date, and decode a `Buffer` as UTF-8.
   if (typeof value === 'number') return `number:${Number.isInteger(value) && !Number.isSafeInteger(value) ? BigInt(value) : value}`
   if (typeof value === 'bigint') return `number:${value}`
   if (isDate(value)) return `moment:${instantText(value)}`

@@ -1,8 +1,8 @@
 /**
  * Defines the tables that Headrace creates in a database. They are the same on every SQL engine:
  *
- * - headrace_branch: the commit marker of each branch, that is, of this database's part of a transaction. A branch
- *   writes its own marker. A process that permanently aborts the branch writes the marker as not committed.
+ * - headrace_branch: the commit marker of each branch. A branch writes its own marker. A process that permanently
+ *   aborts the branch writes the marker as not committed.
  * - headrace_decision: the commit or abort decision of each transaction whose home is this database. The first process
  *   to insert the row decides.
  * - headrace_epoch: the highest known epoch of each partition. An owner with an older epoch is refused. On MySQL, the
@@ -25,12 +25,11 @@ export const tablePrivileges = {
 export type SystemTable = keyof typeof tablePrivileges
 export const systemTableNames = Object.keys(tablePrivileges) as SystemTable[]
 
-/** The engine-specific SQL for the column types and options of Headrace's tables. */
 export interface SystemColumnTypes {
   /** Returns the type of a short string that is compared byte by byte, and can be used in a key. */
   name(lengthMax: number): string
   readonly text: string
-  /** The SQL column type for a 64-bit integer. */
+  /** A 64-bit integer. */
   readonly integer: string
   readonly flag: string
   /** The type and default of a column that records when the row was inserted. */
@@ -41,7 +40,7 @@ export interface SystemColumnTypes {
   readonly marker?: string
 }
 
-/** Builds migration step 1, which all engines share (`connections/migration-steps.ts`). Later steps are in each engine's `tables.ts`. */
+/** Migration step 1, which all engines share. Later steps are in each engine's `tables.ts`. */
 export function systemTablesSql({ name, text, integer, flag, now, options, marker = '' }: SystemColumnTypes): string {
   return `create table if not exists headrace_meta (
   name ${name(32)} not null,
@@ -86,17 +85,13 @@ export const versionInMeta: VersionRecord = {
     `insert into headrace_meta (name, value) values ('tables', ${version}) on conflict (name) do update set value = excluded.value;`,
 }
 
-/** Appends the app's schema SQL, if any, to the SQL for Headrace's own tables. */
 export function withAppSchema(systemSql: string, schema: string | null | undefined): string {
   return schema === null || schema === undefined
     ? systemSql
     : `${systemSql}\n-- The tables of the app.\n${schema.trim().replace(/;?$/, ';')}\n`
 }
 
-/**
- * Throws 'option-invalid' unless `gid` is a valid global transaction id. The check is needed because gids are inserted
- * directly into statements that cannot take parameters.
- */
+/** Throws 'option-invalid'. The check is needed because gids are inserted into statements that cannot take parameters. */
 export function checkGid(gid: unknown): asserts gid is string {
   if (typeof gid === 'string' && gidPattern.test(gid)) return
   throw new HeadraceError(
@@ -105,7 +100,6 @@ export function checkGid(gid: unknown): asserts gid is string {
   )
 }
 
-/** Converts a commit marker row to 'committed' or 'aborted'. Returns null if there is no row. */
 export function branchEndOf(row: Row | undefined): BranchEnd | null {
   if (row === undefined) return null
   return row['committed'] === true || row['committed'] === 1 ? 'committed' : 'aborted'
@@ -126,7 +120,7 @@ export function decisionOf(row: Row): Decision {
   }
 }
 
-/** Creates the error for an owner whose epoch is outdated. `highest` is the highest epoch that the database has stored, if known. */
+/** `highest` is the highest epoch that the database has stored, if known. */
 export function epochOutdatedError(database: string, { deployment, partition, epoch }: PartitionEpoch, highest?: number): HeadraceError {
   const seen = highest === undefined ? 'a higher epoch' : `epoch ${highest}`
   return new HeadraceError(

@@ -16,9 +16,9 @@ export interface ColumnMetadata {
 }
 
 /**
- * Builds the schema of each column. `checks` contains the SQL of check constraints, generated columns and expression
- * indexes. `relations` contains the SQL of unique indexes and foreign keys, or the names of their columns. A column is
- * assumed to be used by every SQL text that contains its name. `runningClock` matches the defaults that are `readsClock`.
+ * `checks` contains the SQL of check constraints, generated columns and expression indexes. `relations` contains the
+ * SQL of unique indexes and foreign keys, or the names of their columns. A column is assumed to be used by every SQL
+ * text that contains its name. `runningClock` matches the defaults that are `readsClock`.
  */
 export function columnSchemasOf(
   metadata: readonly ColumnMetadata[],

@@ -13,8 +13,8 @@ export interface IdentifierRules {
   /** The unit of `lengthMax`. PostgreSQL counts bytes, and would silently truncate a longer name. Default: 'characters'. */
   readonly lengthUnit?: 'characters' | 'bytes'
   /**
-   * If false, a dotted name such as `billing.invoice` is quoted as a single table name. An engine without schemas can
-   * then substitute for a database server that has schemas. Default: true.
+   * If false, `billing.invoice` is one table name, so that an engine without schemas can stand in for a server.
+   * Default: true.
    */
   readonly hasSchemas?: boolean
 }
@@ -23,10 +23,7 @@ const systemPrefix = /headrace_/i
 /** Matches the usual names, which need no further checks and no escaping. */
 const plainName = /^[A-Za-z_][A-Za-z0-9_$]*$/
 
-/**
- * Validates and quotes the table and column names that an app uses in one database. Throws 'sql-failed' for an invalid
- * name, and 'statement-refused' for one of Headrace's own tables.
- */
+/** Throws 'sql-failed' for an invalid name, and 'statement-refused' for one of Headrace's own tables. */
 export class IdentifierQuoter {
   readonly #database: string
   readonly #rules: IdentifierRules
@@ -106,7 +103,7 @@ const alternatives: readonly (readonly [RegExp, string])[] = [
   [/^(copy|load)$/i, 'Use insertMany, or run the statement in a perform function, on a connection of your own.'],
 ]
 
-/** Creates the error for a statement that an app may not run, because a rollback cannot undo it or it would affect other commands. */
+/** A statement is refused if a rollback cannot undo it, or if it would affect other commands. */
 export function statementRefusedError(word: string, database: string): HeadraceError {
   const alternative = alternatives.find(([words]) => words.test(word))?.[1] ?? inPerform
   return new HeadraceError(
@@ -122,7 +119,7 @@ export const unlockedViewError = (view: string, database: string): HeadraceError
     `The database '${database}' may not lock the rows of the view '${view}'. Pass lock: false, and lock the rows of its tables if you need to.`,
   )
 
-/** Returns the column names of the rows. Throws 'sql-failed' unless all rows have the same columns. */
+/** Throws 'sql-failed' unless all rows have the same columns. */
 export function columnsOf(rows: readonly Row[], table: string, database: string): string[] {
   const columns = Object.keys(rows[0] ?? {})
   if (columns.length === 0) throw new HeadraceError('sql-failed', `A row for '${table}' on '${database}' has no columns.`)
@@ -133,7 +130,7 @@ export function columnsOf(rows: readonly Row[], table: string, database: string)
   return columns
 }
 
-/** Returns the columns that are not part of the key. Throws 'sql-failed' if a key column is missing from `columns`. */
+/** Throws 'sql-failed' if a key column is missing from `columns`. */
 export function nonKeyColumns(key: readonly string[], columns: readonly string[], database: string): string[] {
   if (key.length === 0) throw new HeadraceError('sql-failed', `No key column is specified for the rows on '${database}'.`)
   const missing = key.find((column) => !columns.includes(column))
@@ -141,7 +138,7 @@ export function nonKeyColumns(key: readonly string[], columns: readonly string[]
   return columns.filter((column) => !key.includes(column))
 }
 
-/** Returns the columns that an upsert updates in an existing row. `others` lists the input columns that are not part of `key`. */
+/** Returns the columns that an upsert updates in an existing row. `others` lists the input columns outside `key`. */
 export function changedColumns(
   key: readonly string[],
   others: readonly string[],
@@ -149,7 +146,7 @@ export function changedColumns(
   isPrimary: (column: string) => boolean,
 ): string[] {
   for (const column of insertOnly ?? []) {
-    // Refuse unknown column names. If a misspelled name were ignored, the intended column would be overwritten.
+    // If a misspelled name were ignored, the intended column would be overwritten.
     if (!others.includes(column) && !key.includes(column))
       throw new HeadraceError(
         'sql-failed',

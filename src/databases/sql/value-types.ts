@@ -45,10 +45,7 @@ function decimalText(units: bigint, places: number): string {
   return `${units < 0n ? '-' : ''}${places === 0 ? digits : `${digits.slice(0, -places)}.${digits.slice(-places)}`}`
 }
 
-/**
- * Creates the type of a decimal column, whose values are read as strings. If `scale` is omitted, each value keeps its
- * own number of decimal places.
- */
+/** The values are read as strings. If `scale` is omitted, each value keeps its own number of decimal places. */
 export function decimal(precision = 100, scale?: number): ValueType {
   const limit = 10n ** BigInt(precision)
   const store: ValueType['store'] = (value) => {
@@ -77,8 +74,7 @@ export function decimal(precision = 100, scale?: number): ValueType {
 export function text(lengthMax: number, fold: (stored: string) => string | null = (stored) => stored): ValueType {
   return {
     store(value) {
-      // Predict the text that the column will store for a number only if it is a 32-bit integer, because database engines format
-      // other numbers differently.
+      // Only the text of a 32-bit integer is predicted, because engines format other numbers differently.
       const stored = typeof value === 'number' && value === (value | 0) ? String(value) : value
       return typeof stored === 'string' && stored.length <= lengthMax && isStorable(stored) ? stored : unknown
     },
@@ -147,7 +143,7 @@ export const double: ValueType = {
   rank: doubleRank,
 }
 
-/** Returns the number with the fewest digits that represents the same 32-bit float, for example 0.1 instead of 0.10000000149011612. */
+/** Returns the shortest number that is the same 32-bit float, for example 0.1 instead of 0.10000000149011612. */
 export function shortestFloat(value: number): number {
   for (let digits = 6; digits <= 9; digits++) {
     const short = Number(value.toPrecision(digits))
@@ -170,10 +166,7 @@ export const float: ValueType = {
 
 export const oneOf = (labels: readonly string[]): ValueType => passThroughType((value) => labels.includes(value as string))
 
-/**
- * Wraps a column type so that `convert` is applied to each value first. Use it if some values, such as booleans, are
- * converted before they are sent to the database.
- */
+/** For values, such as booleans, that are converted before they are sent to the database. */
 export const withConversion = (type: ValueType, convert: (value: NonNull) => NonNull): ValueType => ({
   ...type,
   store: (value) => type.store(convert(value)),

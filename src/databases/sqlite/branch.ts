@@ -1,5 +1,5 @@
 /**
- * Implements a branch: the part of a transaction that runs in one SQLite file.
+ * A branch on one SQLite file.
  *
  * States: open → committed or aborted. An open branch has *failed* if one of its statements raised an error. A failed
  * branch accepts only `abort`, or a rollback to a savepoint from before the error.
@@ -89,9 +89,8 @@ export class SqliteBranch implements Branch {
   }
 
   /**
-   * Checks that a statement prepared through the raw client may run now. All branches write through the same
-   * connection, so an app may reuse the statement in later transactions. The statement then runs as part of the branch
-   * that is currently open.
+   * All branches write through the same connection, so an app may reuse a statement of the raw client in later
+   * transactions. The statement then runs as part of the branch that is currently open.
    */
   #assertMayRun(text: string): void {
     const open = openBranches.get(this.#transaction.writer)

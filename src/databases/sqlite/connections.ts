@@ -28,17 +28,11 @@ import { stepsSetUp } from '../../connections/sqlite/migration-steps.ts'
 import { applyUserSchema, type Schema } from './user-schema.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
 
-/**
- * How long SQLite may block the thread while waiting for another process's lock, in milliseconds. Longer waits are
- * asynchronous, and do not block the event loop.
- */
+/** How long SQLite may block the thread for another process's lock. Longer waits are asynchronous. */
 const busyTimeoutMs = 2
-/**
- * The maximum wait for other processes, in milliseconds. Applies to opening the file, and to a read while another
- * process has locked the whole file.
- */
+/** Applies to opening the file, and to a read while another process has locked the whole file. */
 const openWaitMs = 2_000
-/** How long database calls may block the event loop before they yield to other work, in milliseconds. */
+/** How long database calls may block the event loop before they yield to other work. */
 const blockingMsMax = 4
 const cacheKiB = 16 * 1024
 
@@ -53,10 +47,7 @@ interface OpenConnections {
   readonly reader: DatabaseSyncInstance
   readonly writeMethods: DatabaseMethods
   readonly readMethods: DatabaseMethods
-  /**
-   * `systemTables` accesses Headrace's tables through the writer connection. `committedTables` accesses them through
-   * the read-only connection.
-   */
+  /** `systemTables` uses the writer connection, and `committedTables` the read-only connection. */
   readonly systemTables: SystemTableStatements
   readonly committedTables: SystemTableStatements
 }
@@ -66,7 +57,6 @@ export type WriteTransaction = Pick<OpenConnections, 'writer' | 'writeMethods' |
 
 export class Connections {
   readonly name: string
-  /** The lifetime of the connections to the SQLite file. It ends when they are closed. */
   readonly lifetime: Lifetime
   readonly #options: ConnectionsOptions
   #connections: Promise<OpenConnections> | null = null
@@ -161,10 +151,7 @@ export class Connections {
     return result
   }
 
-  /**
-   * Yields to the event loop if it has been blocked for longer than `blockingMsMax`. This is needed because all SQLite
-   * calls are synchronous.
-   */
+  /** All SQLite calls are synchronous, so the event loop must get a turn after `blockingMsMax`. */
   async yieldIfDue(): Promise<void> {
     const now = performance.now()
     if (this.#blockingSince === 0) {
@@ -221,10 +208,7 @@ export class Connections {
     }
   }
 
-  /**
-   * Sets up the tables when the file is opened. If the file is already up to date, this does not wait for other
-   * transactions, because the caller may itself be inside a transaction on this file.
-   */
+  /** An up-to-date file needs no wait for other transactions. The caller may itself be inside a transaction on this file. */
   async #setUpOnOpen(writer: SqliteWriter): Promise<void> {
     try {
       writer.check()
@@ -247,8 +231,8 @@ export class Connections {
       },
     })
     applyUserSchema(name, database, schema)
-    // Checkpoint the WAL, so that its contents are on disk. The checkpoint may be incomplete while other processes use the file.
-    // In that case, the remaining WAL contents are their commits, which are known to be on disk.
+    // The checkpoint may be incomplete while other processes use the file. The rest of the WAL is then their commits,
+    // which are known to be on disk.
     writer.checkpoint('passive')
   }
 

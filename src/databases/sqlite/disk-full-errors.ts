@@ -13,8 +13,8 @@ const freeBytesMin = 64 * 1024 ** 2
 const defaultPagesMax = 2 ** 30 - 1
 
 /**
- * Returns true if the database file has space to grow, and false if it has not or if the check fails. SQLite does not
- * shrink the WAL on rollback, so a disk that the WAL has filled is still full when this check runs.
+ * Returns false if the check fails. SQLite does not shrink the WAL on rollback, so a disk that the WAL has filled is
+ * still full when this check runs.
  */
 export function canGrow(database: DatabaseSyncInstance): boolean {
   try {

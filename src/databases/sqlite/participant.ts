@@ -32,14 +32,9 @@ import { lastVersion } from '../../connections/migration-steps.ts'
 import { checkGid, withAppSchema } from '../sql/system-tables.ts'
 import { Connections, type ConnectionsOptions } from './connections.ts'
 
-/**
- * How long a call outside of a transaction waits for the write lock, in milliseconds. The call then fails with
- * 'sql-busy', and may be retried.
- */
+/** How long a call outside of a transaction waits for the write lock, before it fails with 'sql-busy'. */
 const callWaitMs = 1_000
-/** How long `raiseEpochs` waits for transactions that hold the write lock, in milliseconds. */
 const raiseWaitMs = 1_000
-/** The maximum number of transactions whose commit markers and decisions are deleted in one commit. */
 const deleteBatchMax = 1_000
 const timeoutMsMax = 3_600_000
 
@@ -61,10 +56,7 @@ export class SqliteParticipant implements Participant {
     this.reader = readHandle((call) => this.#file.read(({ readMethods }) => readMethods.run(call)))
   }
 
-  /**
-   * Opens the file. Ignores 'sql-busy' and 'disk-full', because a later call tries to open the file again. Throws any
-   * other error, for example if the file belongs to an app, is unreadable, or is not a SQLite database.
-   */
+  /** Ignores 'sql-busy' and 'disk-full', because a later call tries to open the file again. Throws any other error. */
   async open(): Promise<void> {
     try {
       await this.#file.open()
@@ -104,7 +96,7 @@ export class SqliteParticipant implements Participant {
     throw this.#heuristicError(gid, 'was supposed to be rolled back, but is marked as committed')
   }
 
-  /** Always returns an empty list, because SQLite cannot prepare a transaction. */
+  /** SQLite cannot prepare a transaction. */
   async prepared(): Promise<PreparedBranch[]> {
     await this.#file.open()
     return []
@@ -162,8 +154,7 @@ export class SqliteParticipant implements Participant {
 
   migration(): string {
     const { schema } = this.#options
-    // If the app's schema is a list of migration steps, it is left out of this SQL script. Each step is applied, and recorded
-    // under its number, when the SQLite file is opened.
+    // A list of migration steps is left out of the script. Each step is applied and recorded when the file is opened.
     return withAppSchema(sqliteScript(systemTables), typeof schema === 'string' ? schema : null)
   }
 

@@ -15,8 +15,8 @@ export type Schema = string | readonly string[]
 const stepTable = 'create table if not exists headrace_schema (step integer primary key, digest text not null)'
 
 /**
- * Applies the user's schema, and never leaves a transaction open. Throws 'sql-busy' if another connection is writing.
- * May also throw 'sql-failed', 'schema-differs' or 'tables-outdated'.
+ * Never leaves a transaction open. Throws 'sql-busy' if another connection is writing, and may also throw 'sql-failed',
+ * 'schema-differs' or 'tables-outdated'.
  */
 export function applyUserSchema(name: string, database: DatabaseSyncInstance, schema: Schema | null): void {
   let text: string | undefined
@@ -50,7 +50,7 @@ function applySteps(name: string, database: DatabaseSyncInstance, steps: readonl
     },
   }
   while (nextStep.isDue(database)) {
-    // Disable foreign keys, because a step may rebuild a table. Dropping the old table would otherwise delete the rows that reference it.
+    // A step may rebuild a table. With foreign keys, dropping the old table would delete the rows that reference it.
     database.exec('pragma foreign_keys = off')
     try {
       setUpFile(database, nextStep)
@@ -70,10 +70,7 @@ function checkForeignKeys(name: string, database: DatabaseSyncInstance, number: 
   )
 }
 
-/**
- * Returns the number of the first migration step that has not been applied to the file. Does not modify the file.
- * Throws 'schema-differs' if the applied steps do not match `steps`.
- */
+/** Returns the number of the first missing step, without writing. Throws 'schema-differs' if the applied steps differ. */
 export function checkSteps(name: string, database: DatabaseSyncInstance, steps: readonly string[]): number {
   const hasStepTable = database.prepare("select 1 from sqlite_master where name = 'headrace_schema'").get() !== undefined
   const applied = hasStepTable ? (database.prepare('select step, digest from headrace_schema order by step').all() as AppliedStep[]) : []
@@ -97,10 +94,7 @@ interface AppliedStep {
   readonly digest: string
 }
 
-/**
- * Runs a migration step, and refuses statements such as BEGIN and COMMIT. A COMMIT inside a step could leave the step
- * partially applied.
- */
+/** A COMMIT inside a step could leave the step partially applied. */
 function execWithoutTransactionControl(name: string, database: DatabaseSyncInstance, step: string): void {
   const { constants } = loadSqlite()
   let refused = false
@@ -118,10 +112,7 @@ function execWithoutTransactionControl(name: string, database: DatabaseSyncInsta
   }
 }
 
-/**
- * Returns the digest of a migration step. Whitespace is normalized first, because a code formatter may have changed the
- * layout of the SQL.
- */
+/** Whitespace is normalized first, because a code formatter may have changed the layout of the SQL. */
 function digestOfStep(step: string): string {
   return digestOf(step.trim().replace(/\s+/g, ' '))
 }

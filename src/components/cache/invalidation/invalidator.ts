@@ -21,35 +21,26 @@ import type { RendezvousHash } from '../l2/rendezvous-hash.ts'
 interface PendingChange {
   readonly namespace: string
   readonly change: Change
-  /** True if the cache invalidation already applies in this process, but must not be sent to the shared stores or the other nodes yet. */
+  /** True if the invalidation already applies in this process, but must not be sent yet. */
   isDeferred: boolean
   /** The stores that have not received the invalidation yet. */
   stores: readonly CircuitBreakerStore[]
-  /**
-   * True if the cache invalidation has been published to the other nodes on the bus. It is published once more when all
-   * shared stores have received it.
-   */
+  /** A published invalidation is published once more when all stores have received it. */
   isPublished: boolean
 }
 
 const retryPauseMs = 50
 const retryPauseMsMax = 2_000
 
-/**
- * The maximum number of invalidations in one call during a retry. The whole backlog of an outage could not be delivered
- * within the timeout of a single call.
- */
+/** The whole backlog of an outage could not be delivered within the timeout of a single call. */
 const retryChangesMax = 200
 
-/** The maximum number of invalidations in one call to a store. The timeout of a call does not grow with its size. */
+/** The timeout of a call does not grow with its size. */
 const callChangesMax = 1_000
 
 const clearAllChange: Change = { kind: 'tag', name: allKeysTag, version: null }
 
-/**
- * The extra time that publishing a cache invalidation to the other nodes may take, in addition to the time that it
- * waits for those nodes (`trustMs`).
- */
+/** The time that publishing may take in addition to `trustMs`. */
 const busSlackMs = 1_000
 
 export class Invalidator {
@@ -57,10 +48,7 @@ export class Invalidator {
   readonly #shards: RendezvousHash<CircuitBreakerStore> | null
   readonly #bus: CacheBus | null
   readonly #onEraEnded: (namespace: string) => void
-  /**
-   * The undelivered invalidations, by namespace, kind and name. If a key or tag has two invalidations with a version,
-   * only the higher version is stored.
-   */
+  /** If a key or tag has two invalidations with a version, only the higher version is stored. */
   readonly #pending = new Map<string, PendingChange>()
   #cancelRetry: (() => void) | null = null
   #attempt = 0
@@ -79,19 +67,18 @@ export class Invalidator {
   }
 
   /**
-   * Returns true if the key or tag has a pending invalidation without a version. In that case, the store's data for
-   * that key or tag must not be used.
+   * Returns true if the key or tag has a pending invalidation without a version. The store's data for it must then not
+   * be used.
    */
   hasPendingCut(namespace: string, kind: 'key' | 'tag', name: string): boolean {
     return this.#pending.size > 0 && this.#pending.has(idOf(namespace, { kind, name, version: null }))
   }
 
-  /** Returns true if the namespace was cleared, and this store has not received the `clear()` yet. */
   hasPendingClear(namespace: string, store: CircuitBreakerStore): boolean {
     return this.#pending.size > 0 && this.#pending.get(idOf(namespace, clearAllChange))?.stores.includes(store) === true
   }
 
-  /** Returns the version of the tag's pending invalidation, which the store may not have received yet. Returns 0 if there is none. */
+  /** Returns the version of the tag's pending invalidation, or 0 if there is none. */
   pendingFloorOf(namespace: string, tag: string): number {
     return this.#pending.get(idOf(namespace, { kind: 'tag', name: tag, version: 0 }))?.change.version ?? 0
   }
@@ -109,8 +96,7 @@ export class Invalidator {
       stores: this.#storesOf(namespace, change),
       isPublished: false,
     }))
-    // Mark the invalidations as pending. While an invalidation without a version is pending for a key or tag, the cache does not
-    // use the shared store's data for that key or tag (see `hasPendingCut`).
+    // Record the invalidations before the wait, so that `hasPendingCut` keeps the cache from using the store's data.
     const added = batch.filter((item) => this.#addPending(item))
     if (after !== null) {
       await after
@@ -129,15 +115,11 @@ export class Invalidator {
     }
   }
 
-  /**
-   * Publishes the invalidations to the other nodes, without sending them to the shared store. Use it when the store has
-   * already applied them.
-   */
+  /** Notifies only the other nodes. Use it when the store has already applied the invalidations. */
   async publish(namespace: string, changes: readonly Change[]): Promise<void> {
     await this.#sendToBus(changes.map((change) => ({ namespace, change })))
   }
 
-  /** Retries the pending invalidations immediately. */
   retry(): void {
     this.#cancelRetry?.()
     this.#cancelRetry = null
@@ -149,10 +131,7 @@ export class Invalidator {
     return name === allKeysTag ? this.#shards.all : [this.#shards.storeFor(`${namespace}:${name}`)]
   }
 
-  /**
-   * Replaces the given invalidations that are still pending with one `clear()` of the namespace. Returns false if there
-   * was nothing to replace.
-   */
+  /** Returns false if none of the invalidations was still pending. */
   #collapseIntoClear(namespace: string, items: readonly PendingChange[]): boolean {
     // Look up each invalidation again, because a later invalidation of the same key or tag may have replaced it.
     const remaining = items
@@ -176,8 +155,7 @@ export class Invalidator {
     const stores = this.#sendToStores(batch)
     await Promise.allSettled(stores)
     const done = batch.filter((item) => item.stores.length === 0)
-    // Do not publish an invalidation to the other nodes on every retry. Otherwise they would drop their cached values repeatedly
-    // for as long as a shared store is unavailable.
+    // Do not publish on every retry, or the nodes would drop their values repeatedly while a store is unavailable.
     const due = batch.filter((item) => item.stores.length === 0 || !item.isPublished)
     const bus = this.#sendToBus(due).then(() => {
       for (const item of due) item.isPublished = true
@@ -189,7 +167,6 @@ export class Invalidator {
     throw failed.reason
   }
 
-  /** Sends each store the invalidations that it has not received yet. Returns one promise per store. */
   #sendToStores(batch: readonly PendingChange[]): Promise<void>[] {
     const groups = new Map<CircuitBreakerStore, PendingChange[]>()
     for (const item of batch) {
@@ -241,7 +218,7 @@ export class Invalidator {
     }
   }
 
-  /** Records an invalidation as pending. Returns true if this added a new entry, and false if an entry with the same id already existed. */
+  /** Returns false if an entry with the same id already existed. */
   #addPending(item: PendingChange): boolean {
     const id = idOf(item.namespace, item.change)
     const existing = this.#pending.get(id)
@@ -251,9 +228,8 @@ export class Invalidator {
   }
 
   /**
-   * Removes a delivered invalidation from the map of pending invalidations. An entry without a version is removed only
-   * when the latest invalidation without a version is delivered. An entry with a version is removed when any equal or
-   * higher version is delivered.
+   * An entry without a version is removed only when the latest invalidation without a version is delivered. An entry
+   * with a version is removed when any equal or higher version is delivered.
    */
   #removePending(item: PendingChange): void {
     const id = idOf(item.namespace, item.change)
@@ -265,10 +241,7 @@ export class Invalidator {
       this.#pending.delete(id)
   }
 
-  /**
-   * Schedules a retry, unless a retry is already scheduled or running. If each failure reset the timer, continuous
-   * failures would postpone the retry forever.
-   */
+  /** An existing timer is not reset, because continuous failures would then postpone the retry forever. */
   #scheduleRetry(ms: number): void {
     if (!this.#retrying) this.#cancelRetry ??= this.#core.lifetime.after(ms, 'idle', () => this.#retryPending())
   }

@@ -24,29 +24,19 @@ export const allKeysTag = ''
  */
 const changeRetentionMs = 600_000
 
-/** The number of counters for tag changes. Each tag is hashed to one counter, so several tags can share a counter. */
+/** Each tag is hashed to one counter of changes, so several tags can share a counter. */
 const changeCounterCount = 1_024
 
-/**
- * A stamp is a string that changes when its cache tag is invalidated. No tag ever has this stamp, so a tag snapshot
- * with this stamp is never valid.
- */
+/** No tag ever has this stamp, so a snapshot with this stamp is never valid. */
 export const invalidStamp = 'changed'
 
 interface Mark {
   stamp: string
   floor: number
-  /**
-   * True if this process created the tag's stamp (the string that changes when the tag is invalidated) itself, because
-   * no shared store could be queried.
-   */
+  /** True if this process created the stamp itself, because no shared store could be queried. */
   own: boolean
 }
 
-/**
- * The invalidation state that a cache tag had when a load started: its version floor, and its stamp (a string that
- * changes whenever the tag is invalidated without a version). `mark` refers to the tag's current state.
- */
 export interface TagSnapshot {
   readonly tag: string
   readonly mark: Mark
@@ -56,18 +46,12 @@ export interface TagSnapshot {
 
 export class Tags {
   readonly #marks = new Map<string, Mark>()
-  /**
-   * The version floors of the cache tags. They are stored separately from the rest of each tag's state (`#marks`), so a
-   * floor survives the removal of that state, and can exist before that state does.
-   */
+  /** Separate from `#marks`, so that a floor survives the removal of its mark, and can exist before the mark does. */
   readonly #floors: VersionFloors
   readonly #max: number
   readonly #now: () => number
   #lastStampNumber = 0
-  /**
-   * The time at which each cache tag last changed, including tags that no cache entry has. The oldest times are evicted
-   * from this map first.
-   */
+  /** Includes tags that no entry has. The oldest times are evicted first. */
   readonly #changedAt = new Map<string, number>()
   /** Tag changes up to this time may have been evicted from the history in `#changedAt`. */
   #historyEvictedUntil = Number.NEGATIVE_INFINITY
@@ -81,8 +65,8 @@ export class Tags {
   }
 
   /**
-   * Returns a number that changes whenever this process invalidates one of these cache tags, or the bus reports that
-   * another node has done so. In rare cases, invalidating another tag also changes the number.
+   * Returns a number that changes whenever any node invalidates one of these tags, as far as this process knows. In
+   * rare cases, invalidating another tag also changes the number.
    */
   changesOf(tags: readonly string[]): number {
     let changes = this.#clearCount
@@ -105,10 +89,7 @@ export class Tags {
     return this.#marks.has(tag)
   }
 
-  /**
-   * Returns snapshots of the invalidation state of these cache tags. For an unknown tag, creates the state in this
-   * process. Creating it locally is correct if the cache has no store that it shares with other processes.
-   */
+  /** Returns snapshots of these tags, and creates the mark of an unknown tag. That is correct if there is no shared store. */
   sealed(tags: readonly string[]): TagSnapshot[] {
     return tags.map((tag) => {
       let mark = this.#marks.get(tag)
@@ -121,9 +102,8 @@ export class Tags {
   }
 
   /**
-   * Checks whether cache tags changed during a load, for tags that the load declared only after it had started.
-   * `snapshots` contains the current state of these tags, which this process must already know. `since` is the start
-   * time of the load. The snapshot of a changed tag is made invalid (`invalidStamp`), because it is unknown whether the
+   * Checks the current `snapshots` of tags that a load declared only after its start at `since`. This process must
+   * already know their marks. A tag that has changed since then gets `invalidStamp`, because it is unknown whether the
    * load read its data before or after the change.
    */
   chosen(snapshots: readonly TagSnapshot[], since: number): TagSnapshot[] {
@@ -133,7 +113,6 @@ export class Tags {
     })
   }
 
-  /** Updates the local state of a tag with the state that the shared store returned. */
   learn(tag: string, { stamp, floor, changedMs }: TagMark): void {
     // The shared store counts whole milliseconds, so the tag may have changed up to 1 ms later than reported.
     if (changedMs < changeRetentionMs) this.#recordChangeTime(tag, this.#now() - changedMs + 1)
@@ -156,11 +135,7 @@ export class Tags {
     if (mark !== undefined && mark.floor < version) mark.floor = version
   }
 
-  /**
-   * Invalidates all cache entries that have the tag, by changing the tag's stamp (a string that each entry stores a
-   * copy of). If the shared store assigns the new stamp, pass `deleteMark` so that this process also forgets its own
-   * state of the tag.
-   */
+  /** Changes the tag's stamp. If the shared store assigns the new stamp, pass `deleteMark` to forget the local mark too. */
   cut(tag: string, deleteMark: boolean): void {
     this.#countChange(tag)
     this.#recordChangeTime(tag, this.#now())
@@ -174,10 +149,7 @@ export class Tags {
     return this.#marks.size > this.#max
   }
 
-  /**
-   * Discards the state of all cache tags except their version floors. This invalidates every snapshot that a cache
-   * entry has taken of its tags, and thus all tagged entries.
-   */
+  /** Discards all marks, which invalidates all tagged entries. The version floors remain. */
   clear(): void {
     this.#clearCount++
     for (const mark of this.#marks.values()) mark.stamp = this.#newStamp()
@@ -212,7 +184,6 @@ function snapshotOf(tag: string, mark: Mark): TagSnapshot {
   return { tag, mark, stamp: mark.stamp, floor: mark.floor }
 }
 
-/** Returns true if none of the cache tags has changed since these snapshots of their state were taken. */
 export function areTagsUnchanged(snapshots: readonly TagSnapshot[]): boolean {
   for (const { mark, stamp, floor } of snapshots) {
     if (mark.stamp !== stamp || mark.floor !== floor) return false
@@ -220,11 +191,7 @@ export function areTagsUnchanged(snapshots: readonly TagSnapshot[]): boolean {
   return true
 }
 
-/**
- * Returns true if all tags of a cached value are still valid. A tag is invalid if its version floor is above `version`.
- * It is also invalid if its stamp has changed since the value was loaded. The stamp is a string that changes with every
- * invalidation that has no version.
- */
+/** Returns true if no tag has changed its stamp, or has a floor above `version`. */
 export function areTagsValid(snapshots: readonly TagSnapshot[], version: number): boolean {
   for (const { mark, stamp } of snapshots) {
     if (mark.stamp !== stamp || mark.floor > version) return false
@@ -232,10 +199,6 @@ export function areTagsValid(snapshots: readonly TagSnapshot[], version: number)
   return true
 }
 
-/**
- * Returns the highest version floor among a cache entry's tags. The floors come from `snapshots`, the states of the
- * tags as recorded in the entry.
- */
 export function highestTagFloor(snapshots: readonly TagSnapshot[]): number {
   let highest = 0
   for (const { floor } of snapshots) highest = Math.max(highest, floor)

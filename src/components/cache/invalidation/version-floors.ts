@@ -22,7 +22,7 @@ export class VersionFloors {
     return this.#floors.get(key) ?? 0
   }
 
-  /** Raises the version floor of a key. Returns false if the floor is already at or above `version`. */
+  /** Returns false if the floor is already at or above `version`. */
   raise(key: string, version: number): boolean {
     const floor = this.#floors.get(key)
     if (floor !== undefined) {

@@ -15,9 +15,9 @@ export interface EntryContent {
 
 export class Entry extends QueueNode {
   /**
-   * Before this time, in whole milliseconds, a cache hit needs to check only the clock. This fast path requires that
-   * the value is fresh, is not close to expiry, is not below its version floor, has no tags and needs no defensive
-   * copy, and that the in-process tier (L1) does not depend on the invalidation bus. Otherwise the field is 0.
+   * Before this time, in whole milliseconds, a hit needs to check only the clock. This fast path requires that the
+   * value is fresh, is not close to expiry, is not below its version floor, has no tags and needs no defensive copy,
+   * and that L1 does not depend on the bus. Otherwise the field is 0.
    *
    * It is stored as a small integer, because every hit reads it.
    */
@@ -28,10 +28,7 @@ export class Entry extends QueueNode {
   readonly key: string
   readonly version: number
   readonly freshUntil: number
-  /**
-   * Before this time, the cached value is too far from expiry to be refreshed early, so a cache hit skips the random
-   * draw that triggers an early refresh.
-   */
+  /** Before this time, the value is too far from expiry to be refreshed early, so a hit skips the random draw. */
   readonly calmUntil: number
   readonly loadMs: number
   readonly seals: readonly TagSnapshot[] | null
@@ -69,17 +66,14 @@ export class Entry extends QueueNode {
   }
 }
 
-/**
- * Rounds a time down to whole milliseconds. The result is a 32-bit integer when possible, which is the case for the
- * first 24 days of the clock.
- */
+/** Rounds down. The result is a 32-bit integer for the first 24 days of the clock. */
 export function toIntegerMs(ms: number): number {
   return ms > -(2 ** 31) && ms < 2 ** 31 ? ms | 0 : Math.floor(ms)
 }
 
 /**
- * A cached value may be refreshed before it expires. How early depends on the factor -ln(x), for a random x between 0
- * and 1. This is a practical upper bound for that factor: only one x in nine million gives a larger factor.
+ * How early a value is refreshed depends on the factor -ln(x), for a random x between 0 and 1. Only one x in nine
+ * million gives a larger factor than this.
  */
 const randomFactorMax = 16
 

@@ -19,7 +19,6 @@ export class GhostQueue {
     this.#mask = size - 1
   }
 
-  /** Records that a key has just been evicted. `span` is the number of evictions for which the record should be retained. */
   add(hash: number, span: number): void {
     if (span * 2 > this.#hashes.length && this.#hashes.length < slotsMax) this.#grow(span * 2)
     this.#evictions++
@@ -29,7 +28,7 @@ export class GhostQueue {
     this.#evictionNumbers[slot] = this.#evictions
   }
 
-  /** Returns true if the key is among the last `span` keys that the cache evicted, and in that case forgets that the key was evicted. */
+  /** Returns true if the key is among the last `span` evictions, and then forgets the key. */
   take(hash: number, span: number): boolean {
     const slot = hash & this.#mask
     const number = this.#evictionNumbers[slot] ?? 0

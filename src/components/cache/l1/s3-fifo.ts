@@ -20,16 +20,13 @@
  */
 import { GhostQueue } from './ghost-queue.ts'
 
-/** The fields that link a cache entry into an eviction queue. Only `S3Fifo` writes them, except for `frequency`. */
+/** Only `S3Fifo` writes these fields, except for `frequency`. */
 export abstract class QueueNode {
   /** The size of the entry, in bytes. */
   size: number
-  /** A 32-bit hash of the key, for the ghost queue, which remembers recently evicted keys. */
+  /** A 32-bit hash of the key, for the ghost queue. */
   readonly hash: number
-  /**
-   * The access count, which the eviction policy decrements or resets when it examines the entry. Each hit adds one, up
-   * to `frequencyMax`.
-   */
+  /** Each hit adds one, up to `frequencyMax`. The policy decrements or resets the count when it examines the entry. */
   frequency = 0
   queue: Queue | null = null
   newer: QueueNode | null = null
@@ -43,7 +40,6 @@ export abstract class QueueNode {
 
 export const frequencyMax = 3
 
-/** A doubly linked list of nodes in insertion order. */
 interface Queue {
   newest: QueueNode | null
   oldest: QueueNode | null
@@ -56,27 +52,20 @@ export interface Bounds {
   readonly entriesMax: number
 }
 
-/** The share of the cache's capacity that S3-FIFO's small queue gets. A tenth gives the best results on the traces in the S3-FIFO paper. */
+/** A tenth gives the best results on the traces in the paper. */
 const smallShare = 0.1
 
-/**
- * The windows of the two moving averages (recent and baseline) of the rate at which cache entries are promoted from
- * S3-FIFO's small queue to its main queue. Both windows are measured in entries that leave the small queue.
- */
+/** The windows of the two moving averages of the promotion rate, in entries that leave the small queue. */
 const recentWindow = 1_000
 const baselineWindow = 20_000
 /**
- * The set of hot cache keys is considered to have shifted when the recent rate of promotions to S3-FIFO's main queue
- * exceeds the long-term baseline rate by this fraction, and by `shiftDeviationsMin` standard deviations. The check
- * starts only when the baseline has enough samples.
+ * A shift is detected when the recent promotion rate exceeds the baseline by this fraction, and by `shiftDeviationsMin`
+ * standard deviations. The check starts only when the baseline has enough samples.
  */
 const shiftRiseMin = 0.3
 const shiftDeviationsMin = 5
 const baselineSamplesMin = baselineWindow / 10
-/**
- * The parameters of the cache's eviction policy that apply after the set of hot keys has shifted. They apply until the
- * number of newly added entries reaches `shiftDurationShare` of all entries.
- */
+/** These parameters apply after a shift, until the newly added entries reach `shiftDurationShare` of all entries. */
 const shiftSmallShare = 0.2
 const shiftGhostFactor = 4
 const shiftDurationShare = 0.3
@@ -111,10 +100,7 @@ export class S3Fifo<Node extends QueueNode> {
     return this.bounds.bytesMax / 4
   }
 
-  /**
-   * Adds a cache entry that is not in an eviction queue yet, and evicts entries until the cache's limits are met.
-   * Returns false if the entry is too large.
-   */
+  /** Adds a node that is in no queue yet, and evicts until the limits are met. Returns false if the node is too large. */
   add(node: Node): boolean {
     if (node.size > this.sizeMax) return false
     node.frequency = 0
@@ -125,8 +111,8 @@ export class S3Fifo<Node extends QueueNode> {
   }
 
   /**
-   * Replaces the cache entry `old` with the entry `node`, so that a reloaded value keeps its access count and its
-   * position in the eviction queue. If the new entry is too large, returns false, and neither entry remains in a queue.
+   * Lets a reloaded value keep its access count and its position. If the new node is too large, returns false, and
+   * neither node remains in a queue.
    */
   replace(old: Node, node: Node): boolean {
     const queue = old.queue
@@ -150,27 +136,21 @@ export class S3Fifo<Node extends QueueNode> {
     return true
   }
 
-  /**
-   * Removes a cache entry for a reason other than eviction. If the entry was in the main queue of the S3-FIFO eviction
-   * policy and its key is added again soon, it returns directly to the main queue.
-   */
+  /** Removes a node without evicting it. If it was in the main queue and its key is added again soon, it returns there. */
   remove(node: Node): void {
     if (node.queue === null) return
     if (node.queue === this.#main) this.#ghost.add(node.hash, this.#ghostSpan())
     unlink(node.queue, node)
   }
 
-  /** Iterates over the cache entries in S3-FIFO's main queue and then in its small queue, each from the newest entry to the oldest. */
+  /** Iterates over the main queue and then the small queue, each from the newest entry to the oldest. */
   *nodes(): Generator<Node> {
     for (const queue of [this.#main, this.#small]) {
       for (let node = queue.newest; node !== null; node = node.older) yield node as Node
     }
   }
 
-  /**
-   * Returns how many evicted keys the ghost queue of the S3-FIFO eviction policy should retain: as many as the main
-   * queue has entries. While the main queue is still filling, the result is at least the size of the small queue.
-   */
+  /** The ghost queue retains as many keys as the main queue has entries, and at least as many as the small queue. */
   #ghostSpan(): number {
     return Math.max(this.#main.entries * (this.#isHotSetShifting ? shiftGhostFactor : 1), this.#small.entries, 16)
   }
@@ -208,7 +188,6 @@ export class S3Fifo<Node extends QueueNode> {
     this.#drop(node)
   }
 
-  /** True if the set of hot keys has changed recently. */
   get #isHotSetShifting(): boolean {
     return this.#addedCount <= this.#shiftUntil
   }

@@ -9,13 +9,9 @@ import { types } from 'node:util'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { isBytes, isPlain, itemsOf } from '../defensive-copies.ts'
 
-/**
- * The memory that a cache entry needs in addition to its key and value: its node in the eviction queue, its slot in the
- * map, and the unused space of both.
- */
+/** An entry's node in the eviction queue, its slot in the map, and the unused space of both. */
 export const entryOverheadBytes = 240
 
-/** A value that contains more objects than this cannot be cached. */
 const objectsMax = 1_000_000
 
 const beyondLatin1 = /[\u0100-\uffff]/
@@ -31,10 +27,7 @@ interface Measurement {
   readonly isPlain: boolean
 }
 
-/**
- * Measures a value, and also freezes it if `freeze` is true. Throws 'cache-value-invalid' if the value contains a
- * function, a symbol or more than `objectsMax` objects.
- */
+/** Throws 'cache-value-invalid' if the value contains a function, a symbol or more than `objectsMax` objects. */
 export function measure(value: unknown, freeze: boolean): Measurement {
   return typeof value === 'object' && value !== null ? measureObject(value, freeze) : { bytes: primitiveBytes(value), isPlain: true }
 }

@@ -19,10 +19,7 @@ export class CircuitBreakerStore {
   readonly #timeoutMs: number
   /** The error of the last call, or null if the last call succeeded. */
   lastError: unknown = null
-  /**
-   * True once calls to the shared store are no longer allowed. This happens later than the start of the cache's
-   * shutdown, because a closing cache still calls the store to release its leases.
-   */
+  /** Set later than the start of the cache's shutdown, because a closing cache still releases its leases. */
   #isClosed = false
 
   constructor(driver: CacheStore, core: CacheCore, onRecovered: () => void) {
@@ -33,10 +30,7 @@ export class CircuitBreakerStore {
     this.#breaker = new CircuitBreaker(core.limits.breakerFailures, core.limits.breakerPauseMs, core.now)
   }
 
-  /**
-   * Returns the result of the call, or null if the store is unavailable. A result that arrives after the timeout is
-   * passed to `releaseLate`, which must not fail.
-   */
+  /** A result that arrives after the timeout is passed to `releaseLate`, which must not fail. */
   call<T>(run: (driver: CacheStore) => Promise<T>, releaseLate?: Release<T>): Promise<T | null> {
     if (this.#isClosed) return Promise.resolve(null)
     if (!this.#breaker.allowsCall()) {
@@ -69,7 +63,6 @@ export class CircuitBreakerStore {
     })
   }
 
-  /** Stops all further calls to the store. */
   close(): void {
     this.#isClosed = true
   }
@@ -82,7 +75,6 @@ export class CircuitBreakerStore {
     }
   }
 
-  /** Returns the error to throw when a caller must be informed that the store could not be reached. */
   unavailableError(): HeadraceError {
     if (this.#isClosed) return new HeadraceError('cache-unavailable', `The cache was closed before ${this.driver.name} had answered.`)
     const { lastError } = this
@@ -143,10 +135,7 @@ export class CircuitBreaker {
     return this.#failures >= this.#failuresMax
   }
 
-  /**
-   * Returns true if the circuit breaker allows a call. Each time it returns true, the caller must later call either
-   * `recordSuccess` or `recordFailure` once.
-   */
+  /** After a result of true, the caller must call either `recordSuccess` or `recordFailure` once. */
   allowsCall(): boolean {
     if (!this.isOpen) return true
     if (this.#probing || this.#now() < this.#openUntil) return false

@@ -20,7 +20,7 @@ const nameOffset = 11
 const kinds = { value: 0, null: 1, undefined: 2 } as const
 const compressedBit = 4
 
-/** The size limit for a decompressed value. A larger value cannot have been written by this cache. */
+/** A larger value cannot have been written by this cache. */
 const unpackedBytesMax = 1024 ** 3
 
 export interface Envelope {
@@ -29,10 +29,7 @@ export interface Envelope {
   readonly tags: readonly { readonly tag: string; readonly stamp: string }[]
 }
 
-/**
- * Encodes a value for the shared store. `unpack` decodes the result only if it is given the same `name`. Throws
- * 'cache-value-invalid' if the serializer cannot write the value.
- */
+/** `unpack` needs the same `name`. Throws 'cache-value-invalid' if the serializer cannot write the value. */
 export function pack({ value, loadMs, tags }: Envelope, serializer: Serializer, name: string, compressOverBytes: number): Uint8Array {
   let kind: number = value === null ? kinds.null : value === undefined ? kinds.undefined : kinds.value
   let payload: Uint8Array = kind === kinds.value ? write(value, serializer) : new Uint8Array(0)
@@ -70,10 +67,7 @@ function write(value: unknown, serializer: Serializer): Uint8Array {
   }
 }
 
-/**
- * Decodes a value from the shared store. Returns null if the bytes are corrupt, or were encoded in a format other than
- * the one that `name` identifies.
- */
+/** Returns null if the bytes are corrupt, or have another format than `name`. */
 export function unpack(bytes: Uint8Array, serializer: Serializer, name: string): Envelope | null {
   try {
     const body = asBuffer(bytes)
@@ -140,7 +134,7 @@ export const json: Serializer = Object.freeze({
   },
 })
 
-/** Returns the bytes as a Buffer, without copying. In most cases they already are a Buffer. */
+/** Does not copy the bytes. */
 function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }

@@ -8,11 +8,11 @@
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 
 interface Write<Stored, End> {
-  /** True if the write raises the key's version floor. The floor must be raised even if a later write supersedes this write. */
+  /** The key's floor must be raised even if a later write supersedes this write. */
   readonly raisesFloor: boolean
-  /** Sends the cache value to the shared store. Rejects if no storable value could be produced. */
+  /** Sends the value to the store. Rejects if no storable value could be produced. */
   store(): Promise<Stored>
-  /** Announces the cache write to all nodes. If `stored` is null, the announcement only invalidates the key's previous value. */
+  /** Announces the write to all nodes. If `stored` is null, this only invalidates the key's previous value. */
   finish(stored: Stored | null): Promise<End>
 }
 
@@ -29,15 +29,12 @@ interface KeyWrites<Stored, End> {
 }
 
 export class LastWriteWins<Stored, End> {
-  /** The state of each key that has a write in progress. */
   readonly #byKey = new Map<string, KeyWrites<Stored, End>>()
 
   /**
-   * Returns a promise that resolves when the cache write in progress for this key has ended, so that it can no longer
-   * change the shared store. An invalidation waits for this promise, so that the write cannot undo the invalidation.
-   *
-   * Returns null if there is no need to wait. For example, if the write and the invalidation both raise the version
-   * floor (`raisesFloor`), they may reach the store in any order.
+   * Resolves when the key's write in progress can no longer change the store. An invalidation waits for this, so that
+   * the write cannot undo it. Returns null if there is no need to wait, for example if the write and the invalidation
+   * both raise the floor, because they may then reach the store in any order.
    */
   whenStored(key: string, raisesFloor: boolean): Promise<void> | null {
     const writes = this.#byKey.get(key)
@@ -59,17 +56,15 @@ export class LastWriteWins<Stored, End> {
     superseded?.result.resolve(
       queued.result.promise.then(
         (result) => {
-          // A cache write that a later write has superseded must still invalidate the key in two cases:
-          //
-          // - The superseded write raises the version floor, and the later write does not.
-          // - The superseded write has no version, and the store rejected the later write and kept the old value.
+          // A superseded write must still invalidate the key in two cases:
+          // - It raises the floor, and the later write does not.
+          // - It has no version, and the store rejected the later write and kept the old value.
           const mustFinish = superseded.raisesFloor ? !queued.raisesFloor : queued.raisesFloor && result === null
           return mustFinish ? superseded.finish(null) : null
         },
         (error: unknown) => {
           if (!queued.hasFailed) throw error
-          // A write to this cache key was skipped in favour of a later write, but the later write failed. The skipped value may
-          // be lost, but older values must still be invalidated.
+          // The later write failed. The skipped value may be lost, but older values must still be invalidated.
           return superseded.finish(null)
         },
       ),

@@ -15,29 +15,16 @@ import type { Serializer } from './codec.ts'
 import { newToken } from './record.ts'
 import type { CircuitBreakerStore } from './circuit-breaker-store.ts'
 
-/**
- * The era that one shared store last returned for the cache namespace. An era is a random token that changes whenever
- * the namespace is cleared.
- */
 interface EraState {
   readonly era: string
-  /**
-   * The serializer id and the namespace's era (the random token that `clear()` changes). A stored value is read only if
-   * its header contains this string.
-   */
+  /** The serializer id and the era. A stored value is read only if its header contains this string. */
   readonly format: string
   readonly fetchedAt: number
-  /**
-   * The number of times that the in-process cache (L1) had been emptied when this process started to fetch the
-   * namespace's era (a token that `clear()` changes).
-   */
+  /** The number of times that L1 had been emptied when the fetch of the era started. */
   readonly flushes: number
 }
 
-/**
- * How long a namespace's era (a token in the shared store that `clear()` changes) is cached while the invalidation bus
- * is connected. Fetching the era regularly also prevents it from expiring in the store.
- */
+/** How long an era is cached while the bus is connected. Regular fetches also prevent it from expiring in the store. */
 const eraTtlMs = 60_000
 
 export class NamespaceEras {
@@ -46,7 +33,7 @@ export class NamespaceEras {
   readonly #serializer: Serializer
   readonly #eras = new Map<CircuitBreakerStore, EraState>()
   readonly #pendingFetches = new Map<CircuitBreakerStore, { readonly flushes: number; readonly result: Promise<boolean> }>()
-  /** The error that is set if another app uses the namespace with a different serializer. The shared store is then bypassed. */
+  /** Set if another app uses the namespace with a different serializer. The store is then bypassed. */
   conflictError: HeadraceError | null = null
 
   constructor(core: CacheCore, local: LocalState, serializer: Serializer) {
@@ -55,38 +42,26 @@ export class NamespaceEras {
     this.#serializer = serializer
   }
 
-  /**
-   * Registers this serializer for the namespace on all stores. Returns false if a store is unavailable, or has a
-   * different serializer registered.
-   */
+  /** Registers the serializer on all stores. Returns false if a store is unavailable, or has a different serializer. */
   async claim(stores: readonly CircuitBreakerStore[]): Promise<boolean> {
     const results = await Promise.all(stores.map(async (store) => this.ensureEra(store)))
     return results.every(Boolean)
   }
 
-  /**
-   * Returns true if the shared store has registered this process's serializer for the cache namespace, and the
-   * namespace's era (a token that `clear()` changes) is known. Never rejects.
-   */
+  /** Returns true if the store has registered this process's serializer, and the era is known. Never rejects. */
   ensureEra(store: CircuitBreakerStore): true | Promise<boolean> {
     const known = this.#eras.get(store)
-    // The invalidation bus is disconnected and `whenBusLost` is 'bypass'. A `clear()` of the cache may have completed at any
-    // time, even after a pending fetch was sent. So always fetch the namespace's era (a token that `clear()` changes) again.
+    // Without the bus, a `clear()` may have completed at any time, even after a pending fetch was sent. So always fetch again.
     if (!this.#core.isTrusted()) return this.#fetch(store, known)
     if (known !== undefined && this.#isRecent(known, 1)) {
-      // Refresh the cached era (a token that changes whenever the namespace is cleared) in the background before it expires, so
-      // that no cache hit has to wait for the fetch.
+      // Refresh the era in the background before it expires, so that no hit has to wait for the fetch.
       if (!this.#isRecent(known, 0.5)) detach(this.#fetchOnce(store, known))
       return true
     }
     return this.#fetchOnce(store, known)
   }
 
-  /**
-   * Lets concurrent callers share one fetch of the namespace's era (a token that `clear()` changes). A fetch that
-   * started before the in-process cache (L1) was emptied is not shared, because it may return the era from before a
-   * `clear()`.
-   */
+  /** A fetch that started before L1 was emptied is not shared, because it may return the era from before a `clear()`. */
   #fetchOnce(store: CircuitBreakerStore, known: EraState | undefined): Promise<boolean> {
     const { flushes } = this.#local
     const pending = this.#pendingFetches.get(store)
@@ -99,9 +74,8 @@ export class NamespaceEras {
   }
 
   /**
-   * Returns true if this process's copy of the namespace's era is recent. The era is a token that changes each time the
-   * namespace is cleared. The copy is recent if it was fetched less than `periods` TTLs ago, and the in-process tier
-   * (L1) has not been emptied since. Any `clear()` that this process has missed is then at most that old.
+   * Returns true if the era was fetched less than `periods` TTLs ago, and L1 has not been emptied since. Any `clear()`
+   * that this process has missed is then at most that old.
    */
   #isRecent({ fetchedAt, flushes }: EraState, periods: number): boolean {
     const ttlMs = this.#core.isBusConnected() ? eraTtlMs : this.#core.limits.l1TtlMsWithoutBus
@@ -112,8 +86,7 @@ export class NamespaceEras {
     const { namespace, flushes } = this.#local
     const fetchedAt = this.#core.now()
     const serializerId = this.#serializer.id
-    // If the store has lost the namespace's era (the random token that `clear()` changes), restore the era that this process
-    // fetched recently. The values stored under that era are still valid.
+    // If the store has lost the era, restore the recently fetched era. The values stored under it are still valid.
     const proposed = known !== undefined && this.#isRecent(known, 2) ? known.era : newToken()
     const found = await store.call((driver) =>
       Promise.all([driver.claim(namespace, serializerId), driver.mark(`${namespace}:${allKeysTag}`, proposed)]),
@@ -136,9 +109,8 @@ export class NamespaceEras {
   }
 
   /**
-   * Returns the format name for cached values in this store: the serializer's id and the namespace's era (a random
-   * token that `clear()` changes). Until the store has returned its era, the name contains no era. No stored value can
-   * then be read, and a value written with that name is never read.
+   * Until the store has returned its era, the format name contains no era. No stored value can then be read, and a
+   * value written with that name is never read.
    */
   formatOf(store: CircuitBreakerStore): string {
     return this.#eras.get(store)?.format ?? this.#serializer.id

@@ -39,7 +39,7 @@ export function emptyRecord(): CacheRecord {
   return { floor: 0, version: -1, freshUntil: 0, belowSince: 0, leaseUntil: 0, token: noToken, leaseFloor: 0, body: new Uint8Array(0) }
 }
 
-/** Decodes the stored record of a cache key. Returns null if the bytes are missing or do not have the layout of such a record. */
+/** Returns null if the bytes are missing or do not have the layout of a record. */
 export function decodeRecord(bytes: Buffer | null): CacheRecord | null {
   if (bytes === null || bytes.length < headerBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return null
   return {
@@ -69,10 +69,7 @@ export function encodeRecord({ floor, version, freshUntil, belowSince, leaseUnti
   return bytes
 }
 
-/**
- * Decodes the binary record of a cache key, for a read at time `now` on the store's clock. Bytes that do not have the
- * record layout are treated as a missing key.
- */
+/** Decodes a record for a read at `now` on the store's clock. Bytes with another layout count as a missing key. */
 export function viewRecord(bytes: Buffer | null, now: number): StoreRead {
   // Read only the few fields that a hit needs, without building a whole `CacheRecord`.
   if (bytes === null || bytes.length < headerBytes || bytes[0] !== magic || bytes[1] !== recordFormat) return emptyRead

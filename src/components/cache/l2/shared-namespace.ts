@@ -20,18 +20,15 @@ import type { CircuitBreakerStore } from './circuit-breaker-store.ts'
 import { NamespaceEras } from './namespace-eras.ts'
 
 export interface SharedValue {
-  /** The cached value. Null if the shared store has no value that this cache namespace can decode. */
+  /** Null if the store has no value that this namespace can decode. */
   readonly content: Omit<EntryContent, 'seals'> | null
   readonly tags: readonly { readonly tag: string; readonly stamp: string }[]
   readonly floor: number
-  /** The time at which the version floor rose above the value's version, on this process's clock. 0 if the value is not below the floor. */
+  /** When the floor rose above the value's version, on this process's clock. 0 if the value is not below the floor. */
   readonly belowSince: number
 }
 
-/**
- * The right to load a cache key. `format` names the serializer and the namespace's generation (a token that `clear()`
- * changes). It must be written with the loaded value.
- */
+/** The right to load a key. `format` names the serializer and the era, and must be written with the loaded value. */
 export interface LoadLease {
   readonly state: 'leased'
   readonly token: string
@@ -44,18 +41,14 @@ export type SharedLease =
   | { readonly state: 'hit'; readonly read: SharedValue }
   | { readonly state: 'wait'; readonly read: SharedValue; readonly filled: (forMs: number, signal?: AbortSignal) => Promise<void> }
 
-/**
- * The result of writing the value of a cache `set` to the shared store. `result` is the store's response, or null if
- * there was none. `loaded` is the value as other processes will read it.
- */
+/** `result` is the store's response, or null if there was none. `loaded` is the value as other processes will read it. */
 interface PutResult {
   readonly result: FillAnswer | null
   readonly loaded: LoadResult
 }
 
-/** A `set` call that is in progress. */
 export interface PendingSet {
-  /** Records the invalidations that arrive during the cache's `set` call. Created by `InFlightLoads.watch`. */
+  /** Records the invalidations that arrive during the `set`. Created by `InFlightLoads.watch`. */
   readonly flight: Flight
   readonly version: number | null
   /** The invalidations to send to the other nodes. */
@@ -64,7 +57,7 @@ export interface PendingSet {
 
 const emptyList: readonly never[] = Object.freeze([])
 
-/** The maximum number of attempts to read the state of tags from the store. The read is repeated if a tag changes during the read. */
+/** The state of tags is read again if a tag changes during the read. */
 const markReadsMax = 3
 
 export class SharedNamespace {
@@ -118,7 +111,7 @@ export class SharedNamespace {
     return result.state === 'leased' ? { ...result, format, read } : { ...result, read }
   }
 
-  /** Periodically extends the lease on a cache key while the key's value is being loaded. Returns a function that stops the extensions. */
+  /** Returns a function that stops extending the lease. */
   extendWhileLoading(key: string, token: string): () => void {
     const name = this.#storeKey(key)
     const { leaseMs } = this.#core.limits
@@ -165,9 +158,8 @@ export class SharedNamespace {
   }
 
   /**
-   * Releases a key's load lease (the right to fill the key) without caching a value. If the invalidation bus is not
-   * connected, also asks the shared store whether the key was invalidated during the load. The result reports this in
-   * the same way as the result of storing a value.
+   * Releases a lease without caching a value. If the bus is not connected, also asks the store whether the key was
+   * invalidated during the load, and reports that as a fill would.
    */
   #releaseUnfilled(key: string, token: string, version: number): Promise<FillAnswer | null> {
     if (this.#core.isBusConnected()) return this.release(key, token).then(() => 'too-large')
@@ -189,9 +181,8 @@ export class SharedNamespace {
   }
 
   /**
-   * Stores the value of a cache `set`, and publishes `changes`, the invalidations for the other nodes (from
-   * `orderAfterSets`). If the value has a version, the key's version floor is raised to it. Returns null if the store
-   * has a newer value. Rejects if it cannot confirm that no older value is served.
+   * Stores a value, raises the floor to its version if it has one, and publishes `changes` (from `orderAfterSets`).
+   * Returns null if the store has a newer value. Rejects if it cannot confirm that no older value is served.
    */
   set({ flight, version, changes }: PendingSet, value: unknown, freshMs: number, settings: Settings): Promise<LoadResult | null> {
     const store = (): Promise<PutResult> => this.#put(flight, version, value, freshMs, settings)
@@ -226,10 +217,7 @@ export class SharedNamespace {
     return { changes: change.version === null ? [change] : [{ ...change, version: null }, change], stored }
   }
 
-  /**
-   * Writes the value of a `cache.set` call to the shared store, if the store can accept the value and none of the
-   * value's tags has changed since that call.
-   */
+  /** Writes the value of a `set`, if the store can accept it and none of its tags has changed since the call. */
   async #put(flight: Flight, version: number | null, value: unknown, freshMs: number, settings: Settings): Promise<PutResult> {
     const { key, tags } = flight
     const name = this.#storeKey(key)
@@ -266,20 +254,15 @@ export class SharedNamespace {
     return (await this.read(key))?.floor ?? 0
   }
 
-  /** Returns snapshots of the current invalidation state of the cache tags, for a value that is about to be loaded. */
   async snapshotTags(tags: readonly string[]): Promise<readonly TagSnapshot[]> {
     if (tags.length === 0) return emptyList
     const known = this.#core.isBusConnected() ? this.#local.tags.known(tags) : null
     if (known !== null) return known
-    // If the shared cache store is unavailable, record the state of the tags in snapshots that are local to this process. These
-    // snapshots become invalid when the store is available again.
+    // If the store is unavailable, take local snapshots. They become invalid when the store is available again.
     return (await this.#fetchTagMarks(tags)) ?? this.#local.seal(tags)
   }
 
-  /**
-   * Returns snapshots of the invalidation state of a cached value's tags. Returns null if one of its tags has been
-   * invalidated, or if the state of a tag cannot be read.
-   */
+  /** Returns null if one of the value's tags has been invalidated, or if the state of a tag cannot be read. */
   async validSnapshotsOf({ content, tags }: SharedValue): Promise<readonly TagSnapshot[] | null> {
     const names = tags.map(({ tag }) => tag)
     const current = (this.#core.isBusConnected() ? this.#local.tags.known(names) : null) ?? (await this.#fetchTagMarks(names))
@@ -288,17 +271,14 @@ export class SharedNamespace {
     return areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
   }
 
-  /**
-   * Limits how long a value stays in the in-process cache (L1) if the cache has no invalidation bus. Without a bus,
-   * this process is not notified when other processes invalidate the value.
-   */
+  /** Without a bus, this process is not notified of other processes' invalidations, so a value's time in L1 is limited. */
   limitL1Ttl(content: EntryContent): EntryContent {
     const { bus, l1, limits, now } = this.#core
     if (bus !== null || !l1) return content
     return { ...content, freshUntil: Math.min(content.freshUntil, now() + limits.l1TtlMsWithoutBus) }
   }
 
-  /** Decodes a record from the store with this namespace's serializer, and converts its times to this process's clock. */
+  /** Also converts the record's times to this process's clock. */
   decode(key: string, { entry, floor, belowMs }: StoreRead): SharedValue {
     const now = this.#core.now()
     const packed =
@@ -315,9 +295,8 @@ export class SharedNamespace {
   }
 
   /**
-   * Returns true if the shared cache store may be queried for a key or tag. Returns false while an invalidation that
-   * drops the key or tag has not reached the store. Also returns false until this cache's serializer is registered for
-   * the namespace.
+   * Returns false while an invalidation that drops the key or tag has not reached the store, and until the serializer
+   * is registered for the namespace.
    */
   #isUsable(kind: 'key' | 'tag', name: string, store: CircuitBreakerStore): boolean | Promise<boolean> {
     const { namespace } = this.#local
@@ -333,9 +312,8 @@ export class SharedNamespace {
   async #fetchTagMarks(tags: readonly string[]): Promise<readonly TagSnapshot[] | null> {
     const { tags: local } = this.#local
     for (let read = 0; read < markReadsMax; read++) {
-      // Read the invalidation count of the cache tags before `#isUsable` checks them for undelivered invalidations. If this
-      // process concurrently invalidates one of the tags without a version, this is then always noticed: either that check finds
-      // the invalidation, or the invalidation changes the count afterwards.
+      // Read the count before `#isUsable` checks for undelivered invalidations. A concurrent local invalidation without
+      // a version is then always noticed: either that check finds it, or it changes the count afterwards.
       const before = local.changesOf(tags)
       for (const tag of tags) {
         if (!(await this.#isUsable('tag', tag, this.#shards.storeFor(this.#storeKey(tag))))) return null
@@ -376,7 +354,6 @@ export class SharedNamespace {
   }
 }
 
-/** Returns how long the store retains a value: the time for which it is fresh, plus the time for which it may be served stale. */
 function keepMsOf(freshMs: number, { staleMs, staleIfErrorMs }: Settings): number {
   return freshMs + Math.max(staleMs, staleIfErrorMs)
 }

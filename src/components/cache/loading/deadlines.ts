@@ -58,10 +58,7 @@ class DeadlineQueue {
   }
 }
 
-/**
- * All timeouts of the same duration share one timer. This is the maximum number of shared timers. Once it is reached, a
- * timeout with a new duration gets a timer of its own.
- */
+/** Beyond this number of shared timers, a timeout with a new duration gets a timer of its own. */
 const queuesMax = 32
 
 export class Deadlines {

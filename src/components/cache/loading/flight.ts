@@ -25,7 +25,7 @@ export interface StaleValue {
   readonly value: unknown
   readonly version: number
   readonly freshUntil: number
-  /** The time at which the version floor rose above the value's version, or 0 if the value is not below the floor. */
+  /** When the floor rose above the value's version, or 0 if the value is not below the floor. */
   readonly belowSince: number
   readonly seals: readonly TagSnapshot[] | null
   /** True if the value comes from L1, and is therefore already prepared for sharing between callers. */
@@ -33,28 +33,26 @@ export interface StaleValue {
 }
 
 /**
- * Returns true if a caller accepts this stale cached value now. An expired value must have expired less than `withinMs`
- * ago, a limit that comes from `staleMs` or `staleIfErrorMs`. A value below its version floor must have been below it
- * for less than `staleAfterRaiseMs`.
+ * An expired value is accepted for `withinMs`, which comes from `staleMs` or `staleIfErrorMs`. A value below its floor
+ * is accepted for `staleAfterRaiseMs`.
  */
 export function acceptsStale(stale: StaleValue, settings: Settings, withinMs: number, now: number): boolean {
   if (stale.version < settings.minVersion) return false
-  // Check whether one of the stale value's cache tags has been invalidated since the value was read from the cache. If the value
-  // was already below a version floor when it was read (`belowSince` is set), this check ignores the tags' version floors.
+  // A tag may have been invalidated since the value was read. If the value was already below a floor then, ignore the
+  // tags' floors.
   if (stale.seals !== null && !areTagsValid(stale.seals, stale.belowSince > 0 ? Number.MAX_SAFE_INTEGER : stale.version)) return false
   if (stale.belowSince > 0 && now - stale.belowSince >= settings.staleAfterRaiseMs) return false
   return now < stale.freshUntil || now - stale.freshUntil < withinMs
 }
 
-/** A caller that waits for an in-flight load. `late` is called when its `hardTimeoutMs` expires. */
+/** `late` is called when the caller's `hardTimeoutMs` expires. */
 class Waiter implements TimedWait {
   over = false
-  /** The number of attempts to load the key that had already started when this caller began to wait for the load. */
+  /** The flight's `loads` when this caller joined. */
   joinedAfter = 0
   readonly settings: Settings
   readonly resolve: (value: unknown) => void
   readonly reject: (error: unknown) => void
-  /** Joins or starts another load of the cache key for this caller. */
   readonly goOn: Rejoin
   flight: Flight
   softTimer: NodeJS.Timeout | undefined = undefined
@@ -73,10 +71,9 @@ class Waiter implements TimedWait {
   }
 }
 
-/** Returns the in-flight cache load that a caller should wait for next, or an error if no load can be joined or started. */
+/** Returns the flight that a caller should wait for next, or an error if none can be joined or started. */
 type Rejoin = () => Flight | HeadraceError
 
-/** The parts of the cache that a `Flight` (an in-flight load of one key) needs. */
 export interface FlightDependencies {
   readonly stats: CacheStats
   readonly deadlines: Deadlines
@@ -85,11 +82,11 @@ export interface FlightDependencies {
 
 export class Flight {
   readonly key: string
-  /** The minimum version that this load must return. Callers that need a higher version move to another load when this load finishes. */
+  /** Callers that need a higher version move to another flight when this flight finishes. */
   minVersion: number
   open = true
   cut = false
-  /** The state of the value's cache tags when the latest read of the value started. Null before the first read. */
+  /** The state of the value's tags when the latest read of the value started. Null before the first read. */
   seals: readonly TagSnapshot[] | null = null
   /** The highest version to which the key's version floor was raised during this load. */
   raisedTo = 0
@@ -97,12 +94,11 @@ export class Flight {
   /** The number of times that the load function has been called. */
   loads = 0
   overtaken = false
-  /** The cache tags of the value being stored. Used only if this object tracks a call of the cache's `set` method, and not a load. */
+  /** The tags of the value being stored. Used only if the flight tracks a `set`, and not a load. */
   tags: readonly string[] = noTags
   /**
-   * True if this load of a cache key has requested data that may become its result. Reset to false if the shared
-   * store's response turns out to be unusable. While this is true, a new caller must not share this load, because it
-   * needs newer data. Used only when there is no bus that reports cache invalidations.
+   * True if the flight has requested data that may become its result. A new caller then must not join, because it needs
+   * newer data. Reset if the store's response turns out to be unusable. Used only when there is no bus.
    */
   answering = false
   #controller: AbortController | null = null
@@ -110,10 +106,7 @@ export class Flight {
   readonly #core: FlightDependencies
   readonly #toShareable: (value: unknown) => unknown
 
-  /**
-   * `toShareable` converts a loaded value into the form that several callers can share, from which `valueForReader`
-   * derives each caller's value.
-   */
+  /** `toShareable` converts a loaded value into the form from which `valueForReader` derives each caller's value. */
   constructor(key: string, minVersion: number, core: FlightDependencies, toShareable = (value: unknown): unknown => value) {
     this.#toShareable = toShareable
     this.key = key
@@ -121,15 +114,12 @@ export class Flight {
     this.#core = core
   }
 
-  /** Returns true if a new caller may join this load, because the result will be recent enough for that caller. */
+  /** Returns true if a new caller may join, because the result will be recent enough for that caller. */
   takes(minVersion: number): boolean {
     return this.open && !this.answering && this.minVersion >= minVersion && (this.seals === null || areTagsUnchanged(this.seals))
   }
 
-  /**
-   * Aborted when the load times out or the cache is closed. The signal is created lazily, because a hit in the shared
-   * store does not need one.
-   */
+  /** Aborted when the load times out or the cache is closed. Created lazily, because a hit in the store needs no signal. */
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()
     return this.#controller.signal
@@ -145,8 +135,8 @@ export class Flight {
   }
 
   /**
-   * If at least one caller that waits for this cache load accepts `version`, lowers the load's minimum version to
-   * `version` and returns true. A caller must not fail because another caller needs a higher version.
+   * If at least one caller accepts `version`, lowers `minVersion` to it and returns true. A caller must not fail
+   * because another caller needs a higher version.
    */
   settlesFor(version: number): boolean {
     if (![...this.#waiters].some(({ settings }) => settings.minVersion <= version)) return false
@@ -154,10 +144,7 @@ export class Flight {
     return true
   }
 
-  /**
-   * Waits for the result of loading a cache key, with the caller's timeouts and its settings for accepting stale
-   * values. Calls `rejoin` to find another load if the result is too old for this caller.
-   */
+  /** Calls `rejoin` to find another flight if the result is too old for this caller. */
   wait(settings: Settings, rejoin: Rejoin): Promise<unknown> {
     return new Promise((resolve, reject) => {
       const { signal, hardTimeoutMs } = settings
@@ -183,10 +170,7 @@ export class Flight {
     if (this.stale !== null) this.#offerStaleTo(waiter, this.stale)
   }
 
-  /**
-   * Offers a stale value to the waiting callers. Each caller that accepts stale values receives it, immediately or
-   * after its soft timeout.
-   */
+  /** Each waiting caller that accepts stale values receives this value, immediately or after its soft timeout. */
   offer(found: StaleValue): void {
     const stale = found.isKept === true ? found : { ...found, value: this.#toShareable(found.value) }
     this.stale = stale
@@ -194,9 +178,8 @@ export class Flight {
   }
 
   /**
-   * Returns the loaded value to every waiting caller for which it is recent enough, and makes the other callers wait
-   * for another load of the key. Call this only after the load has been removed from `InFlightLoads`, so that no caller
-   * can join it again.
+   * Returns the value to every caller for which it is recent enough, and moves the other callers to another flight.
+   * Call this only after the flight has been removed from `InFlightLoads`, so that no caller can join it again.
    */
   resolve(loaded: unknown): void {
     const value = this.#waiters.size > 1 ? this.#toShareable(loaded) : loaded
@@ -233,7 +216,7 @@ export class Flight {
     waiter.softTimer = setTimeout(() => this.#resolveWithStale(waiter, stale), settings.softTimeoutMs)
   }
 
-  /** Handles the hard timeout of a waiting caller: serves a stale value if allowed, and otherwise rejects with 'cache-load-timeout'. */
+  /** At a caller's hard timeout, serves a stale value if allowed, and otherwise rejects with 'cache-load-timeout'. */
   late(waiter: Waiter): void {
     if (this.#tryStaleFallback(waiter)) return
     this.#removeWaiter(waiter)

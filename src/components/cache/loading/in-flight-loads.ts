@@ -19,8 +19,8 @@ export class InFlightLoads {
   readonly #pendingSets = new Set<Flight>()
 
   /**
-   * Returns an in-flight load of the cache key whose result a new caller may share, or null. If `trusted` is false, any
-   * invalidation may have been missed, so the caller may share only a load that has not started yet.
+   * Returns a load that a new caller may join, or null. If `trusted` is false, any invalidation may have been missed,
+   * so the caller may join only a load that has not started yet.
    */
   joinable(key: string, minVersion: number, trusted: boolean): Flight | null {
     const flights = this.#keys.get(key)
@@ -29,8 +29,7 @@ export class InFlightLoads {
     if (open !== undefined) return open
     if (flights.waiting === null) return null
     if (!trusted) flights.waiting.flight.stale = null
-    // The queued cache load has not started, so the minimum version that its value must have can still be raised to the version
-    // that this caller needs.
+    // The queued load has not started, so its minimum version can still be raised.
     flights.waiting.flight.minVersion = Math.max(flights.waiting.flight.minVersion, minVersion)
     return flights.waiting.flight
   }
@@ -46,9 +45,8 @@ export class InFlightLoads {
   }
 
   /**
-   * Starts loading a cache key's value, and returns true. If the key already has two running loads, queues the load
-   * instead and returns false. Call this only if the key has no queued load, that is, after `joinable` returned null or
-   * `underWay` returned false.
+   * Returns false if the load was queued. Call this only if the key has no queued load, that is, after `joinable`
+   * returned null or `underWay` returned false.
    */
   start(flight: Flight, start: () => void): boolean {
     let flights = this.#keys.get(flight.key)
@@ -65,10 +63,7 @@ export class InFlightLoads {
     return true
   }
 
-  /**
-   * Registers a cache `set` as if it were an in-flight load (a `Flight`) that no caller can share. Its only purpose is
-   * to record the invalidations that arrive during the `set`.
-   */
+  /** Registers a `set` as a load that no caller can join, to record the invalidations that arrive during the `set`. */
   watch(key: string, tags: readonly string[], core: FlightDependencies): Flight {
     const flight = new Flight(key, 0, core)
     flight.open = false
@@ -88,8 +83,7 @@ export class InFlightLoads {
     if (index >= 0) flights.loading.splice(index, 1)
     const next = flights.waiting
     if (next !== null) {
-      // The list of in-flight loads also contains pending `set` calls. Count only real loads toward the limit of concurrent loads
-      // per key, so that the end of a `set` does not make room for the queued load.
+      // Count only real loads toward the limit, so that the end of a `set` does not make room for the queued load.
       if (flights.loading.filter((each) => !this.#pendingSets.has(each)).length >= flightsPerKeyMax) return
       flights.waiting = null
       flights.loading.push(next.flight)
@@ -102,9 +96,8 @@ export class InFlightLoads {
   raise(key: string, version: number): void {
     const flights = this.#keys.get(key)
     if (flights === undefined) return
-    // A queued load of this cache key may hold a stale value, which its callers can use instead of waiting. Discard that value if
-    // it is below the new version floor. The value is still marked as meeting the floor, so it would mislead callers that join
-    // the load later.
+    // Discard the queued load's stale value if it is below the new floor. The value is still marked as meeting the
+    // floor, so it would mislead callers that join later.
     const next = flights.waiting?.flight
     if (next?.stale?.belowSince === 0 && next.stale.version < version) next.stale = null
     for (const flight of flights.loading) {
@@ -135,7 +128,6 @@ export class InFlightLoads {
     for (const key of this.#keys.keys()) this.cut(key)
   }
 
-  /** Rejects all callers that wait for a cache value, and aborts the signals of all cache loads. */
   close(error: unknown): void {
     for (const { loading, waiting } of this.#keys.values()) {
       for (const flight of waiting === null ? loading : [...loading, waiting.flight]) {

@@ -31,13 +31,13 @@ import type { LocalState } from '../local-state.ts'
 import type { LoadLease, SharedNamespace, SharedValue } from '../l2/shared-namespace.ts'
 import { invalidStamp, type TagSnapshot, highestTagFloor, areTagsValid } from '../invalidation/tags.ts'
 
-/** The delay before repeating a load whose result was below the version floor. The delay doubles each time, up to `repeatPauseMsMax`. */
+/** The delay before repeating a load whose result was below the floor. It doubles each time. */
 const repeatPauseMs = 2
 const repeatPauseMsMax = 200
 
 const noSnapshots: readonly TagSnapshot[] = Object.freeze([])
 
-/** The reason for a load: a get found no fresh value ('miss'), or a value is being reloaded before it expires ('refresh'). */
+/** 'refresh' reloads a value before it expires. */
 export type LoadPurpose = 'miss' | 'refresh'
 
 export class MissHandler {
@@ -45,8 +45,8 @@ export class MissHandler {
   readonly #local: LocalState
   readonly #shared: SharedNamespace | null
   /**
-   * True if the cache has neither an invalidation bus nor an in-process tier (L1). This process is then not notified of
-   * invalidations by other processes, but every get must still reflect those invalidations.
+   * True if the cache has neither a bus nor L1. This process is then not notified of other processes' invalidations,
+   * but every get must still reflect them.
    */
   readonly #missesInvalidations: boolean
   /** True if the cache has L1 and a shared store, but no bus. Only the store then knows whether a value in L1 has been invalidated. */
@@ -60,28 +60,20 @@ export class MissHandler {
     this.#mustRevalidate = core.bus === null && core.l1 && shared !== null
   }
 
-  /** Returns the cache entry as a stale value if it may be served without checking the shared store. Otherwise returns null. */
+  /** Returns the entry as a stale value, or null if it may not be served without checking the store. */
   staleIfTrusted(entry: Entry, now: number): StaleValue | null {
-    // During the pause before a failed load is retried, the entry in the in-process cache (L1) can be trusted, because the shared
-    // store has just been checked.
+    // During the pause before a failed load is retried, the entry can be trusted, because the store has just been checked.
     const known = this.#mustRevalidate ? now < entry.retryAt : this.#core.isTrusted()
     return known ? this.#local.staleOf(entry, now) : null
   }
 
-  /**
-   * Returns the key's entry in the in-process cache (L1) as a stale value when the shared store cannot be checked,
-   * because the store is unavailable or a limit of the cache has been reached. The L1 entry is then the best
-   * information available.
-   */
+  /** If the store is unavailable or a limit of the cache has been reached, the L1 entry is the best information available. */
   staleWithoutStore(key: string): StaleValue | null {
     const entry = this.#mustRevalidate ? this.#local.index.get(key) : undefined
     return entry === undefined ? null : this.#local.staleOf(entry, this.#core.now())
   }
 
-  /**
-   * Starts an in-flight load for the key. Returns an error instead if the cache is closed, or has reached its limit of
-   * loads or waiting gets.
-   */
+  /** Returns an error if the cache is closed, or has reached its limit of loads or waiting gets. */
   start(key: string, loader: Loader, settings: Settings, purpose: LoadPurpose): Flight | HeadraceError {
     const refusal = this.#core.admit(loader.batched !== true)
     if (refusal !== null) return refusal
@@ -151,7 +143,7 @@ export class MissHandler {
         if (found !== null) return found
       }
       flight.answering = false
-      // If the shared store did not respond to the read, do not ask it for a lease to load the key, because that call could time out too.
+      // The store did not respond to the read, so a request for the lease could time out too.
       if (read === null) return this.#loadWithoutStore(flight, loader, settings)
     }
     return this.#core.lifetime.track(this.#fillWithLease(shared, flight, loader, settings, purpose))
@@ -183,13 +175,11 @@ export class MissHandler {
         return found
       }
       flight.answering = false
-      // Another load of this key already holds the load lease (the right to fill the key), so refreshing the cached value early
-      // is unnecessary.
+      // Another load already holds the lease, so an early refresh is unnecessary.
       if (purpose === 'refresh' && lease.state === 'wait' && flight.waiters === 0) {
         detach(lease.filled(0))
         flight.open = false
-        // Postpone further early refreshes of this entry. Otherwise every cache hit would query the shared store again, until the
-        // load that holds the key's lease finishes.
+        // Postpone further early refreshes. Otherwise every hit would query the store again, until that load finishes.
         const entry = this.#local.index.get(key)
         if (entry !== undefined) entry.retryAt = Math.min(this.#core.now() + this.#core.limits.leaseMs, entry.freshUntil)
         return { value: undefined, shouldRefresh: false }
@@ -204,16 +194,12 @@ export class MissHandler {
           'cache-load-timeout',
           `The load of cache key ${JSON.stringify(key)} by another process did not finish within loadTimeoutMs (${settings.loadTimeoutMs}).`,
         )
-      // The shared store reported a hit, because the value has not expired and is not below its version floor. But one of the
-      // value's cache tags has been invalidated, so request the lease for loading the key despite the hit.
+      // The store reported a hit, but one of the value's tags has been invalidated. So request the lease despite the hit.
       refresh = lease.state === 'hit'
     }
   }
 
-  /**
-   * Returns the value from the shared store if it is valid. Otherwise returns null, and offers the value to the waiting
-   * callers as a stale value where possible.
-   */
+  /** Returns null if the stored value is not valid, and then offers it to the callers as a stale value where possible. */
   async #useStoredValue(shared: SharedNamespace, flight: Flight, read: SharedValue, settings: Settings): Promise<FillResult | null> {
     return this.#useIfValid(shared, flight, read, read.tags.length === 0 ? noSnapshots : await shared.validSnapshotsOf(read), settings)
   }
@@ -225,7 +211,7 @@ export class MissHandler {
     snapshots: readonly TagSnapshot[] | null,
     settings: Settings,
   ): FillResult | null {
-    // One of the cached value's tags may have been invalidated since the tags were last checked, so check them again.
+    // A tag may have been invalidated since the last check.
     const validSnapshots = snapshots !== null && areTagsValid(snapshots, Number.MAX_SAFE_INTEGER) ? snapshots : null
     flight.seals = validSnapshots ?? noSnapshots
     if (content === null || validSnapshots === null) {
@@ -236,8 +222,7 @@ export class MissHandler {
     const requiredVersion = Math.max(this.#local.floorOf(flight.key, validSnapshots), flight.minVersion, floor)
     if (!areTagsValid(validSnapshots, content.version) || content.version < requiredVersion || content.freshUntil <= now) {
       if (this.#mustRevalidate) {
-        // If the load fails, the entry in the in-process cache (L1) is served as a stale value for a while. So that entry must
-        // match the value in the shared store.
+        // If the load fails, the L1 entry is served as a stale value for a while. So the entry must match the stored value.
         this.#local.forget(flight.key)
         if (content.version >= floor && this.#local.storable(flight, content.version, validSnapshots))
           this.#local.put(flight.key, shared.limitL1Ttl({ ...content, seals: validSnapshots }), settings.earlyRefresh)
@@ -272,9 +257,9 @@ export class MissHandler {
       const replaces = lease.read.content === null || snapshots === null
       let loaded = await this.#load(flight, loader, settings, lease.read.floor)
       if (this.#core.isBusConnected()) {
-        // Return the loaded value without waiting until the shared store confirms that it has cached the value. The store might
-        // refuse the value because of an invalidation that has not reached this process yet. Even then, the waiting `get` calls
-        // may use the value, because they all began before that invalidation completed.
+        // Do not wait for the store to confirm the fill. The store might refuse the value because of an invalidation
+        // that has not reached this process yet. The waiting callers may still use the value, because they all began
+        // before that invalidation completed.
         const fill = shared.fill(flight.key, lease, loaded, settings, replaces)
         loaded = fill.loaded
         this.#storeInL1(flight, loaded, settings)
@@ -288,8 +273,8 @@ export class MissHandler {
         const result = await fill.result
         if (result === 'below-floor' || result === 'superseded') {
           this.#core.stats.refusedFills++
-          // The shared store refused the loaded value as outdated, so load once more. New callers must start a separate load. For
-          // the callers that are already waiting, a load that starts now is recent enough.
+          // The store refused the value as outdated, so load once more. New callers must start a separate load. For the
+          // callers that are already waiting, a load that starts now is recent enough.
           if (!isLastAttempt) {
             flight.open = false
             flight.answering = false
@@ -309,7 +294,7 @@ export class MissHandler {
     }
   }
 
-  /** Calls the user's load function, and repeats the call until its result has reached the version floor that it was given. */
+  /** Repeats the user's load function until its result has reached the floor that it was given. */
   async #load(flight: Flight, { load }: Loader, settings: Settings, floorHint: number): Promise<LoadResult> {
     const { now, stats } = this.#core
     const deadline = now() + settings.loadTimeoutMs
@@ -334,15 +319,14 @@ export class MissHandler {
       }
       const loadMs = now() - startedAt
       this.#publishLoadEvent(loadMs, true)
-      // If the cache has neither an invalidation bus nor an in-process tier (L1), no more callers may join this load. A later
-      // caller may already know that one of the value's tags was invalidated after this load read the state of those tags.
+      // Without a bus and L1, no more callers may join. A later caller may already know that one of the value's tags
+      // was invalidated after this load read their state.
       flight.answering = this.#missesInvalidations
       if (this.#missesInvalidations) flight.overtaken = hasChangedTag(await this.#snapshotTagsSince(settings.tags, startedAt))
       if (!(result instanceof Cached)) return { value: result, version: floor, freshMs: ttlOf(result, settings), loadMs, seals: snapshots }
       const { value, about } = result as Cached<unknown>
       const declaredTags = await this.#snapshotTagsSince(about.tags ?? [], startedAt)
-      // The cache tags that the load function returned with its value may have their own version floors, which were not known
-      // before the load.
+      // The tags that the load function returned may have floors that were not known before the load.
       known = Math.max(known, highestTagFloor(declaredTags))
       flight.overtaken ||= hasChangedTag(declaredTags)
       const version = about.version ?? Math.max(floor, known)
@@ -371,10 +355,7 @@ export class MissHandler {
     return this.#shared === null ? this.#local.seal(tags) : this.#shared.snapshotTags(tags)
   }
 
-  /**
-   * Returns snapshots of the invalidation state of a value's cache tags, after the value has been loaded. If a tag
-   * changed after the load started, its snapshot is marked as invalid with `invalidStamp`.
-   */
+  /** Takes snapshots after a load. A tag that changed after the load started gets `invalidStamp`. */
   async #snapshotTagsSince(tags: readonly string[], startedAt: number): Promise<readonly TagSnapshot[]> {
     return tags.length === 0 ? noSnapshots : this.#local.tags.chosen(await this.#snapshotTags(tags), startedAt)
   }
@@ -383,7 +364,6 @@ export class MissHandler {
     publish('headrace:cache-load', () => ({ cache: this.#core.name, ms, ok }))
   }
 
-  /** Stores the result of a load in L1, unless it was invalidated during the load. */
   #storeInL1(flight: Flight, loaded: LoadResult, settings: Settings): void {
     const { key } = flight
     if (!this.#local.storable(flight, loaded.version, loaded.seals)) {
@@ -404,7 +384,6 @@ interface FillResult {
   readonly shouldRefresh: boolean
 }
 
-/** Calls the user's load function, and aborts it after `leftMs`. */
 function loadWithTimeout(flight: Flight, load: Load<unknown>, floor: number, leftMs: number, timeoutMs: number): Promise<unknown> {
   const { key, signal } = flight
   const cancelTimeout = ioTimeout(Math.max(leftMs, 0), () =>

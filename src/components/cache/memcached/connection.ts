@@ -32,7 +32,7 @@ export interface MemcachedOptions extends OldMemcachedOptions {
   readonly itemBytesMax?: number | undefined
 }
 
-/** Memcached limits keys to 250 bytes. This limit is lower, to leave room for bytes that are added to the key. */
+/** Memcached limits keys to 250 bytes. The rest is room for bytes that are added to the key. */
 const keyBytesMax = 240
 /** Memcached interprets a larger expiration value as a Unix timestamp instead of a duration. */
 const relativeSecondsMax = 30 * 86_400
@@ -95,7 +95,6 @@ export class MemcachedConnection {
     return this.#store(() => this.#client.cas(this.#serverKey(key), value, { casUniq: cas, lifetime: expirationOf(keepMs) }))
   }
 
-  /** Writes the value only if the key does not exist. */
   add(key: string, value: Buffer, keepMs: number): Promise<WriteResult> {
     return this.#store(() => this.#client.add(this.#serverKey(key), value, { lifetime: expirationOf(keepMs) }))
   }

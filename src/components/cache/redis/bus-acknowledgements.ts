@@ -15,14 +15,11 @@ const sweepMs = 10
 interface PendingAck {
   readonly epoch: string
   readonly number: number
-  /**
-   * The nodes that have not acknowledged the invalidation yet, each with the expiry time of the lease that lets it
-   * trust its in-process cache.
-   */
+  /** The nodes that have not acknowledged the message yet, each with the expiry of its lease. */
   readonly nodes: Map<string, number>
   /**
-   * Until the time `until`, Redis's list of the nodes that must acknowledge a cache invalidation may be incomplete. So
-   * until then, the publisher also waits for at least `needed` acknowledgements from any nodes, listed or not.
+   * Until `until`, the list of leases may be incomplete, so the publisher also waits for `needed` acknowledgements from
+   * any nodes.
    */
   readonly unlisted: { readonly needed: number; readonly until: number; readonly acknowledged: Set<string> }
   readonly done: Deferred<void>
@@ -31,8 +28,8 @@ interface PendingAck {
 export class BusAcknowledgements {
   readonly #waits = new Set<PendingAck>()
   /**
-   * The last invalidation message that each node has acknowledged. It is recorded because an acknowledgement can arrive
-   * before Redis's reply to the publish. Message numbers restart with each epoch of the invalidation bus.
+   * The last message that each node has acknowledged, because an acknowledgement can arrive before Redis's reply to the
+   * publish. Message numbers restart with each epoch.
    */
   readonly #applied = new Map<string, { readonly epoch: string; readonly number: number }>()
   readonly #lifetime: Lifetime
@@ -43,8 +40,8 @@ export class BusAcknowledgements {
   }
 
   /**
-   * Resolves when every node has either acknowledged the invalidation, or lost the lease that lets it trust its
-   * in-process cache. Rejects if the bus is closed first, because other nodes may then still serve the old value.
+   * Resolves when every node has acknowledged the message or lost its lease. Rejects if the bus is closed first,
+   * because other nodes may then still serve the old value.
    */
   until(
     epoch: string,
@@ -55,8 +52,7 @@ export class BusAcknowledgements {
     const acknowledged = new Set<string>()
     for (const [node, applied] of this.#applied) {
       if (applied.epoch === epoch && applied.number >= number) acknowledged.add(node)
-      // This acknowledgement is for an earlier invalidation, so it cannot confirm any later one either. Delete it, because the
-      // node that sent it may have left permanently.
+      // This acknowledgement cannot confirm any later message either. Delete it, because its node may have left permanently.
       else this.#applied.delete(node)
     }
     const pendingNodes = new Map([...nodes].filter(([node]) => !acknowledged.has(node)))

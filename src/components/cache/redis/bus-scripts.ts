@@ -4,7 +4,7 @@
  *   e           the epoch: a random name that is chosen when the hash is created
  *   b           the time at which the epoch began
  *   s           the sequence number of the last message in the epoch
- *   n<client>   the time until which the client may trust its L1
+ *   n<client>   the end of the client's *lease*, during which it may trust its L1
  *
  * Times are milliseconds on the server's clock. One atomic script numbers and publishes a message, so every subscriber
  * receives the messages in order and without gaps.
@@ -14,8 +14,7 @@
  */
 
 /**
- * The start of both Lua scripts of the invalidation bus. ARGV: the client, the name for a new epoch of the bus if one
- * is needed, trustMs (how long the client may trust its in-process cache), and the epoch and number of the last message
+ * ARGV: the client, the name for a new epoch if one is needed, trustMs, and the epoch and number of the last message
  * that the client has seen.
  */
 const prelude = `
@@ -30,23 +29,18 @@ if not epoch or (epoch == ARGV[4] and tonumber(redis.call('HGET', B, 's')) < ton
 end
 `
 
-/**
- * Renews the lease during which the client may trust its in-process cache. Returns the invalidation bus's epoch and the
- * number of its last message.
- */
+/** Renews the client's lease. Returns the epoch and the number of its last message. */
 const renew = `
 redis.call('HSET', B, 'n' .. ARGV[1], text(now + tonumber(ARGV[3])))
 return { epoch, tonumber(redis.call('HGET', B, 's')) }
 `
 
 /**
- * Numbers and publishes a cache invalidation message. An epoch here names one sequence of message numbers. A trust
- * lease is the time during which a client may rely on its cached values. ARGV: the arguments of `prelude`, then the
- * message. Returns:
+ * ARGV: the arguments of `prelude`, then the message. Returns:
  * - the epoch and the number of the message,
- * - how long trust leases from before this epoch may still last,
+ * - how long leases from before this epoch may still last,
  * - the number of subscribers that received the message,
- * - the name and the remaining lease time of every other client with a trust lease.
+ * - the name and the remaining lease time of every other client with a lease.
  */
 const publish = (channel: string): string => `
 local number = redis.call('HINCRBY', B, 's', 1)

@@ -7,16 +7,12 @@ import type { RedisConnection } from '../../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../../connections/redis/subscription.ts'
 import { Wakeup } from '../../../std/async/wakeup.ts'
 
-/** The polling interval that is used while this client is not subscribed to the notifications that another client has loaded a key. */
+/** Applies while this client is not subscribed. */
 const pollIntervalMs = 50
 
-/**
- * A caller that waits for another client to load the value of a cache key. The caller is registered before it asks
- * Redis for the lease to load the value itself. This way, a notification that arrives before Redis's response is not
- * lost.
- */
+/** A waiter is registered before it asks for the lease, so that a notification that overtakes the response is not lost. */
 export interface Waiter {
-  /** Resolves when the notification arrives that the cache key has been filled, or after `forMs`. Never rejects. */
+  /** Resolves when the notification arrives, or after `forMs`. Never rejects. */
   wait(forMs: number, signal?: AbortSignal): Promise<void>
   unregister(): void
 }
@@ -56,8 +52,7 @@ export class FillNotifications {
       if (waiters.size === 0 && this.#waiters.get(key) === waiters) this.#waiters.delete(key)
     }
     const wait = async (forMs: number, signal?: AbortSignal): Promise<void> => {
-      // Avoid creating a timer when `forMs` is 0. That case is common: an early refresh of a cached value waits 0 ms if another
-      // client is already loading the key.
+      // Avoid a timer for 0 ms, which is how long an early refresh waits if another client is already loading the key.
       if (forMs > 0) await wakeup.wait({ signal, ms: isListening ? forMs : Math.min(forMs, pollIntervalMs) })
       unregister()
     }

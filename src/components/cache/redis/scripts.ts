@@ -12,10 +12,7 @@
  */
 import { recordFormat } from '../l2/record.ts'
 
-/**
- * The Lua helpers that all scripts for a cache key's record in Redis share. `write` saves the record's header, and
- * ensures that the record lives for at least `keep` more milliseconds.
- */
+/** The helpers of all scripts on a record. `write` saves the header, and keeps the record for at least `keep` more ms. */
 const prelude = (channel: string): string => `
 local K = KEYS[1]
 local W = K .. ':w'
@@ -66,9 +63,8 @@ end
 `
 
 /**
- * Requests the lease that lets one client load the value of a cache key. ARGV: floor, minVersion, leaseMs, refresh,
- * token, client, keepMs, floorKeepMs. Returns the state (0 hit, 1 leased, 2 wait), the server's time, the remaining
- * milliseconds of the lease, and the key's stored record.
+ * ARGV: floor, minVersion, leaseMs, refresh, token, client, keepMs, floorKeepMs. Returns the state (0 hit, 1 leased, 2
+ * wait), the server's time, the remaining milliseconds of the lease, and the key's stored record.
  */
 const lease = `
 local asked, least, leaseMs, keep = tonumber(ARGV[1]), tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[7])
@@ -95,7 +91,7 @@ return { 1, now, leaseMs, head() .. string.sub(record, 67) }
 `
 
 /**
- * The script that stores a cached value. Storing it never shortens the retention of the key's version floor.
+ * Storing a value never shortens the retention of the key's version floor.
  *
  * ARGV: the load's lease token or '', version or '', whether to raise the floor, freshMs, keepMs, body, minimum
  * retention of a floor, deadline or '', whether the value may replace a higher version. Returns the result (1 stored, 2
@@ -121,10 +117,7 @@ wake()
 return { 1, now }
 `
 
-/**
- * Releases the lease for loading a cache key without storing a value, and notifies the clients that wait for that
- * value. ARGV: token, keepMs.
- */
+/** Releases the lease without storing a value, and notifies the waiters. ARGV: token, keepMs. */
 const release = `
 read(false)
 if ARGV[1] ~= token then return 0 end

@@ -6,8 +6,8 @@
  *      └─ postponed ─┘ if the call must wait for the lock, and this client is not listening for notifications
  *
  * Invariants:
- * - No round waits for the client's inbox (the etcd watch that delivers lock notifications, see `notifications.ts`) to
- *   open, or fails because it cannot be opened. Lock holders need no inbox.
+ * - No round waits for the client's inbox (`notifications.ts`) to open, or fails because it cannot be opened. Lock
+ *   holders need no inbox.
  * - A postponed call stays ahead of the calls that arrived after it.
  */
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
@@ -18,7 +18,6 @@ import type { StateChange } from './state.ts'
 import type { LockStore } from './store.ts'
 import type { EtcdLockNotifications } from './notifications.ts'
 
-/** The maximum number of lock calls for one lock key that may wait to be sent in the next etcd transaction. */
 const callsMax = 50_000
 
 /**
@@ -33,9 +32,8 @@ interface Call {
   readonly work: BatchedWork
   readonly done: Deferred<StateChange>
   /**
-   * The state of the client's inbox (the etcd key through which it is notified), as seen by this call. Once the inbox
-   * has opened, the call may queue for the lock. This is safe even if the inbox is lost later, because all waiters then
-   * repeat their requests.
+   * Once the inbox has opened, the call may queue for the lock. This is safe even if the inbox is lost later, because
+   * all waiters then repeat their requests.
    */
   inboxState: 'unasked' | 'asked' | 'opened' | 'failed'
 }
@@ -55,10 +53,7 @@ export class CallBatcher {
     this.#notifications = notifications
   }
 
-  /**
-   * Adds `work`, an operation on a lock, to the next etcd transaction for the lock's key. Once a transaction has
-   * completed the operation, returns that transaction's change to the lock's state.
-   */
+  /** Adds `work` to the key's next round. Returns the change of the round that completed the call. */
   async run(operation: string, key: string, work: BatchedWork): Promise<StateChange> {
     const queue: KeyQueue = this.#queues.get(key) ?? { calls: [], coalescer: new Coalescer(() => this.#runBatch(key, queue)) }
     if (queue.calls.length >= callsMax)
@@ -83,8 +78,7 @@ export class CallBatcher {
       const unresolved = postponed.length === 0 ? null : new Set(postponed)
       for (const call of calls) if (unresolved?.has(call) !== true) call.done.resolve(change)
       if (unresolved !== null) this.#postpone(queue, postponed)
-      // Grant the lock to the remaining eligible waiters in another etcd transaction. If that transaction fails, the waiters poll
-      // the engine themselves.
+      // Serve the remaining waiters in another round. If that round fails, the waiters poll the engine themselves.
       if (change.isUnfinished) detach(this.run('serving a lock', key, serveWaiters).catch(() => {}))
     } catch (error) {
       for (const { done } of calls) done.reject(error)

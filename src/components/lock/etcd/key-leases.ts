@@ -10,19 +10,17 @@ import { dropOldest } from '../../../std/collections/drop-oldest.ts'
 import type { EtcdConnection } from '../../../connections/etcd/connection.ts'
 import { ageOfLease, grantLease } from '../../../connections/etcd/requests.ts'
 
-/** How long an etcd lease is reused for new writes. */
 const leaseReuseMs = 10_000
 /**
- * The maximum number of keys that share an etcd lease. At each write with a lease, etcd 3.6 checks the user's permission
- * for every key of that lease, unless the user is root. With 64 keys, these checks cost etcd almost as much as the
- * writes. With 16 keys, the additional leases slow down root too.
+ * At each write with a lease, etcd 3.6 checks the user's permission for every key of that lease, unless the user is
+ * root. With 64 keys, these checks cost etcd almost as much as the writes. With 16 keys, the additional leases slow
+ * down root too.
  */
 const keysPerLeaseMax = 32
-/** The maximum number of etcd leases whose start time is cached. */
 const trackedLeasesMax = 1_000
 
 interface RequestTimes {
-  /** The time at which the lease was requested, on the monotonic clock. `requestedWallMs` is the same moment on the wall clock. */
+  /** On the monotonic clock. `requestedWallMs` is the same moment on the wall clock. */
   readonly requestedAt: number
   readonly requestedWallMs: number
 }
@@ -38,10 +36,7 @@ interface KeyGroup extends RequestTimes {
   keyCount: number
 }
 
-/**
- * Returns an upper bound on the age of an etcd lease. Checks the wall clock too, because the monotonic clock stops
- * while the machine is suspended.
- */
+/** An upper bound. Checks the wall clock too, because the monotonic clock stops while the machine is suspended. */
 export const ageMsOf = ({ requestedAt, requestedWallMs }: RequestTimes, now: number): number =>
   Math.ceil(Math.max(now - requestedAt, Date.now() - requestedWallMs))
 
@@ -50,10 +45,7 @@ const isUsable = (group: KeyGroup, now: number): boolean => group.lease !== 'los
 export class KeyLeases {
   readonly #connection: EtcdConnection
   readonly #tokenMemoryMs: number
-  /**
-   * The groups that new keys join, indexed by how long their leases retain a key (`keepMs`). That time is
-   * `tokenMemoryMs` (how long an idle lock is remembered) multiplied by a power of two.
-   */
+  /** The groups that new keys join, by how long their leases retain a key (`keepMs`): `tokenMemoryMs` times a power of two. */
   readonly #newestGroups = new Map<number, KeyGroup>()
   /**
    * The group of each recently written key, indexed by `keepMs` and the key, oldest first. A key stays in its group for
@@ -68,10 +60,7 @@ export class KeyLeases {
     this.#tokenMemoryMs = tokenMemoryMs
   }
 
-  /**
-   * Returns a lease for the etcd key `name` that lasts at least `ms` from now, and at least as long as a lock's last
-   * fencing token must be remembered (`tokenMemoryMs`). Returns null if `assign` must be called first.
-   */
+  /** Returns a lease for `name` that lasts at least `ms` and `tokenMemoryMs`, or null if `assign` must be called first. */
   findLasting(name: string, ms: number, now: number): KeyLease | null {
     const group = this.#groupsByKey.get(`${this.#keepMs(ms)}/${name}`)
     return typeof group?.lease === 'object' && isUsable(group, now) ? group.lease : null

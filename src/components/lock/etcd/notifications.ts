@@ -80,8 +80,7 @@ export class EtcdLockNotifications {
     })
     try {
       const { lease, seconds } = await connection.call(operation, grantLease(Math.ceil(this.#ttlMs / 1_000)))
-      // If a lease renewal fails because an etcd member is unresponsive, the connection switches to another member. The watch on
-      // that connection switches too.
+      // If a renewal fails because an etcd member is unresponsive, the connection and its watch switch to another member.
       session.every((seconds * 1_000) / renewalsPerLease, 'idle', async () => {
         if (!(await connection.call(operation, renewLease(lease)).catch(() => true))) session.end()
       })
@@ -98,18 +97,14 @@ export class EtcdLockNotifications {
     })
   }
 
-  /**
-   * Watches the client's inbox, the etcd key to which other clients write its lock notifications. Resolves when the
-   * watch is established, and re-establishes the watch until the session ends.
-   */
+  /** Resolves when the watch on the inbox is established, and re-establishes the watch until the session ends. */
   async #watch(connection: EtcdConnection, session: Lifetime, from: bigint): Promise<void> {
     let after = from
     const onWatchResponse = ({ revision, isCompacted, changes }: WatchResponse): void => {
       for (const change of changes) {
         if (change.revision <= after) continue
         after = change.revision
-        // A change without an etcd lease is a deletion. It means that this client's inbox (the etcd key on which it receives
-        // notifications) no longer exists.
+        // A change without an etcd lease is the deletion of the inbox.
         if (change.lease === 0n) return session.end()
         this.dispatch(parsePushes(change.value))
       }
@@ -125,8 +120,7 @@ export class EtcdLockNotifications {
         await stream.ended
         await pause(watchPauseMs, session.signal)
         stream = await connection.watch(operation, this.#inbox, after, onWatchResponse)
-        // Make the lock waiters repeat their requests. If etcd lost data while the watch was down, it has also lost their entries
-        // in the queue of waiters.
+        // If etcd lost data while the watch was down, it has also lost the waiters' places in the queue.
         this.reportGap()
       }
     }

@@ -13,9 +13,7 @@ const plainBytesMax = 1_024
 const inflatedBytesMax = 8 * 1024 * 1024
 
 /**
- * One encoded holder or waiter of a lock. `own` is a holder's fencing token, or a waiter's `ttlMs`. The last two fields
- * encode when this holder or waiter expires, relative to an etcd lease (`Origin`):
- *
+ * One holder or waiter. `own` is a holder's token, or a waiter's `ttlMs`. The last two fields encode its `Origin`:
  * - `place` is an index into the list of etcd leases.
  * - `ageMs` is the age that the etcd lease will have at that expiry (`endAgeMs`), minus the time left until the expiry
  *   (`leftMs`). This difference is nearly the same for all rows that refer to one etcd lease, so it compresses well.
@@ -32,7 +30,6 @@ type Header = readonly [
   breaks: number,
 ]
 
-/** The time at which a lock's value was written to etcd. */
 interface WriteTime {
   /** An upper bound on the age of the key's etcd lease at the time of the write. */
   readonly leaseAgeMs: number
@@ -42,14 +39,11 @@ interface WriteTime {
 
 export interface DecodedState extends WriteTime {
   readonly isIdle: boolean
-  /**
-   * Returns the lock's state. Its expiry times are computed from `writtenAt`, the latest time at which the state may
-   * have been written to etcd.
-   */
+  /** `writtenAt` is the latest time at which the state may have been written. The expiry times are computed from it. */
   stateFrom(writtenAt: number): LockState
 }
 
-/** Encodes the state of a lock. `lease` is the etcd lease to which the key will be attached. */
+/** `lease` is the etcd lease to which the key will be attached. */
 export function encodeState({ limit, lastToken, lastSerial, breaks, holders, queue }: LockState, now: number, lease: KeyLease): Buffer {
   const leaseAgeMs = ageMsOf(lease, now)
   const leases: LeaseRow[] = []
@@ -67,7 +61,7 @@ export function encodeState({ limit, lastToken, lastSerial, breaks, holders, que
   return plain.length <= plainBytesMax ? plain : deflateSync(plain, { level: 1 })
 }
 
-/** Decodes the state of a lock. Throws 'engine-failed' if the value is not a lock in the format of this version. */
+/** Throws 'engine-failed' if the value is not a lock in the format of this version. */
 export function decodeState(name: string, bytes: Buffer): DecodedState {
   const parts = parseValue(bytes)
   if (!Array.isArray(parts) || !isHeader(parts[0]) || !areLeases(parts[3]) || !areRows(parts[1], parts[3]) || !areRows(parts[2], parts[3]))

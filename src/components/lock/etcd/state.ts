@@ -1,6 +1,7 @@
 /**
  * The state of one lock on etcd (its holders, its waiters and its last token), and the rules that change the state.
- * etcd stores the state as one value, which a client replaces by compare-and-set.
+ * etcd stores the state as one value, which a client replaces by compare-and-set. An *entry* is a holder or a waiter. A
+ * client is *dead* if it is known not to be listening for notifications.
  *
  * etcd has no clock that a client can read. So for each holder and waiter, the value stores the time that *remained*
  * until its expiry when the value was written. Each client counts that time down on its own monotonic clock, starting
@@ -13,41 +14,28 @@
  */
 import type { LockAnswer, LockRequest, LockStatus } from '../contract.ts'
 
-/**
- * The maximum number of concurrent holders of one lock. Further requests for a read lock are queued. Together with
- * `waitersMax`, this limit keeps the lock's stored state below etcd's request size limit.
- */
+/** Further readers are queued. Together with `waitersMax`, this keeps the state below etcd's request size limit. */
 const holdersMax = 10_000
 
-/** The expiry of a lock's holder or waiter, as recorded by the client that first added that holder or waiter to the lock's state. */
+/** The expiry of an entry, as recorded by the client that first added the entry. */
 export interface Origin {
   /**
-   * The etcd lease whose age serves as the clock for the expiry of a lock's holder or waiter. `requestedWallMs` is when
-   * that lease was requested, on the wall clock of the client that added the holder or waiter. No guarantee depends on
-   * that wall clock.
+   * The etcd lease whose age serves as the clock. `requestedWallMs` is when that lease was requested, on the wall clock
+   * of the client that added the entry. No guarantee depends on that wall clock.
    */
   readonly lease: bigint
   readonly requestedWallMs: number
-  /**
-   * An upper bound on when the lock's holder or waiter expires. It is expressed as the age that the etcd lease in
-   * `lease` will have at that time.
-   */
+  /** An upper bound on the age that `lease` will have when the entry expires. */
   readonly endAgeMs: number
 }
 
 export interface Entry {
   readonly permits: number
-  /** The latest time at which a lock holder's lease expires, or at which a waiter times out, on this process's clock. */
+  /** The latest time at which the entry expires, on this process's clock. */
   readonly endsAt: number
-  /**
-   * A number that changes with each grant of the lock, each lease extension and each request of a waiter. If two reads
-   * of a holder or waiter show the same serial number, its expiry has not changed.
-   */
+  /** Changes with each grant, extension and request of a waiter. As long as it is unchanged, so is the entry's expiry. */
   readonly serial: number
-  /**
-   * When this lock holder or waiter expires, according to the client that first wrote the holder or waiter to etcd.
-   * Null if this process has set the expiry itself.
-   */
+  /** Null if this process has set the expiry itself. */
   readonly origin: Origin | null
 }
 
@@ -63,27 +51,21 @@ export interface LockState {
   limit: number
   lastToken: number
   lastSerial: number
-  /**
-   * How many times the lock was broken (forcibly released). A call whose response was lost uses this counter to
-   * distinguish its own effect from the effects of other calls.
-   */
+  /** How many times the lock was broken. A call whose response was lost uses this counter to recognise its own effect. */
   breaks: number
   readonly holders: Map<string, Holder>
   /** The waiters, in order of arrival. */
   readonly queue: Map<string, Waiter>
 }
 
-/**
- * A notification for the lock acquisition `id`. With a fencing token, the lock was granted. Without a token, an
- * operator has revoked the lease.
- */
+/** A notification. With a token, the lock was granted. Without a token, an operator has broken the lease. */
 export type Push = readonly [id: string, token?: number]
 
 export const freeState = (): LockState => ({ limit: 0, lastToken: 0, lastSerial: 0, breaks: 0, holders: new Map(), queue: new Map() })
 
 const clientOf = (id: string): string => id.slice(0, id.lastIndexOf('/'))
 
-/** Returns the status of a lock, or null if the lock has no holders and no waiters. */
+/** Returns null if the lock has no holders and no waiters. */
 export function statusOf(key: string, { limit, lastToken, holders, queue }: LockState, now: number): LockStatus | null {
   const live = [...holders].filter(([, { endsAt }]) => endsAt > now)
   const waiting = [...queue.values()].filter(({ endsAt }) => endsAt > now).length
@@ -92,16 +74,10 @@ export function statusOf(key: string, { limit, lastToken, holders, queue }: Lock
   return { key, limit, lastToken, holders: listed, waiting }
 }
 
-/**
- * The clients that are known not to be listening for lock notifications. Each client maps to the value that the lock's
- * change counter (`lastSerial`) had when this was detected.
- */
+/** Maps each dead client to the `lastSerial` at which its death was detected. */
 export type DeadClients = Map<string, number>
 
-/**
- * Removes a client from `dead`, the clients known not to be listening for lock notifications. A client is removed if it
- * has sent a lock request since it was added, or if etcd has lost data since then.
- */
+/** A client is alive again if it has sent a request since it was found dead, or if etcd has lost data since then. */
 export function removeRevivedClients(dead: DeadClients, { queue, lastSerial }: LockState): void {
   if (dead.size === 0) return
   for (const [client, foundAt] of dead) if (lastSerial < foundAt) dead.delete(client)
@@ -110,37 +86,24 @@ export function removeRevivedClients(dead: DeadClients, { queue, lastSerial }: L
 
 export interface ChangeContext {
   readonly now: number
-  /** The wall clock time, in microseconds since 1970. */
   readonly wallUs: number
   readonly dead: DeadClients
   /** The maximum number of clients that one etcd transaction can notify. */
   readonly clientsMax: number
 }
 
-/**
- * The effect of one or more calls on the state of a lock. The change is valid only if it is written to etcd and all the
- * clients that it notifies (`clients`) are listening for notifications.
- */
+/** The effect of one or more calls on a lock. It is valid only if it is written to etcd and no client in `clients` is dead. */
 export class StateChange {
   readonly state: LockState
-  /**
-   * The notifications that this change of the lock's state sends, by client. The change is valid only if all of these
-   * clients are listening for notifications.
-   */
+  /** The notifications to send, by client. */
   readonly clients = new Map<string, Push[]>()
-  /** True if the lock's new state must be written to etcd before the lock operations can return their results. */
+  /** True if the new state must be written before the calls can return their results. */
   mustWrite = false
-  /**
-   * True if more waiters could be granted the lock, but this change of the lock's state already notifies the maximum
-   * number of clients for one etcd transaction (`clientsMax`).
-   */
+  /** True if more waiters could be served, but this change already notifies `clientsMax` clients. */
   isUnfinished = false
   readonly #context: ChangeContext
   #usedPermits = 0
-  /**
-   * True if an acquisition is postponed until this client listens for notifications. Later acquisitions must not
-   * overtake the postponed one.
-   */
+  /** True if an acquisition is postponed until this client listens. Later acquisitions must not overtake it. */
   #hasPostponedAcquire = false
 
   constructor(before: LockState, context: ChangeContext) {
@@ -151,10 +114,7 @@ export class StateChange {
     for (const { permits } of this.state.holders.values()) this.#usedPermits += permits
   }
 
-  /**
-   * Applies a request to acquire the lock. Returns null if the request would have to queue but may not queue yet,
-   * because its client is not listening for notifications.
-   */
+  /** Returns null if the request would have to queue but may not yet, because its client is not listening. */
   acquire({ id, permits, limit, ttlMs, waitMs, tokenFloor }: LockRequest, waitersMax: number, mayQueue: boolean): LockAnswer | null {
     const { state } = this
     const { now } = this.#context
@@ -163,8 +123,7 @@ export class StateChange {
     this.serveWaiters()
     const holder = state.holders.get(id)
     if (holder !== undefined) {
-      // The caller already holds the lock, but it is unknown how much of its lease remains. So extend the lease, to make sure
-      // that it lasts for the `remainingMs` in the response.
+      // It is unknown how much of the caller's lease remains. So extend it, to cover the `remainingMs` in the response.
       state.holders.set(id, { ...holder, endsAt: Math.max(holder.endsAt, now + ttlMs), serial: this.#nextSerial(), origin: null })
       return { state: 'granted', token: holder.token, remainingMs: ttlMs }
     }
@@ -179,12 +138,12 @@ export class StateChange {
     }
     this.#hasPostponedAcquire ||= !mayQueue
     if (this.#hasPostponedAcquire) return null
-    // Write the lock waiter to etcd even if it is already queued, for two reasons:
-    //
-    // - The waiter measures its lease from the time of this call, so it must not be granted the lock based on an earlier state.
-    //   If another client is about to write such a grant, this write makes that client's compare-and-set fail.
-    // - Another client may consider the waiter dead, because the etcd key on which the waiter receives notifications was missing.
-    //   The write gives the waiter a new serial number, which shows that it is alive.
+    // Write the waiter even if it is already queued, for two reasons:
+    // - The waiter measures its lease from the time of this call, so it must not be granted the lock based on an
+    //   earlier state. If another client is about to write such a grant, this write makes that client's compare-and-set
+    //   fail.
+    // - Another client may consider the waiter dead, because its inbox was missing. The write gives the waiter a new
+    //   serial number, which shows that it is alive.
     state.queue.set(id, { ...(waiter ?? { permits, ttlMs, endsAt: now + waitMs, origin: null }), serial: this.#nextSerial() })
     return { state: 'queued', endsInMs: this.#endsInMs(), tokenBefore }
   }
@@ -211,7 +170,6 @@ export class StateChange {
     for (const id of broken) if (!this.#context.dead.has(clientOf(id))) this.#pushesFor(id)?.push([id])
   }
 
-  /** Grants the lock to the waiters in order, as long as enough permits are free for the first waiter. */
   serveWaiters(): void {
     const { queue, limit } = this.state
     for (const [id, { permits, ttlMs }] of queue) {
@@ -263,10 +221,7 @@ export class StateChange {
     return this.state.lastSerial
   }
 
-  /**
-   * Returns the notifications to send to the client that made the lock request `id`. One change of the lock's state may
-   * notify at most `clientsMax` clients. Returns null if this client would exceed that limit.
-   */
+  /** Returns the notifications for the client of `id`, or null if that client would exceed `clientsMax`. */
   #pushesFor(id: string): Push[] | null {
     const client = clientOf(id)
     if (!this.clients.has(client) && this.clients.size < this.#context.clientsMax) this.clients.set(client, [])
@@ -280,5 +235,5 @@ export class StateChange {
   }
 }
 
-/** Returns the milliseconds until `endsAt`, rounded up. The small tolerance prevents a floating-point error from adding a millisecond. */
+/** The small tolerance prevents a floating-point error from adding a millisecond. */
 export const leftMs = (endsAt: number, now: number): number => Math.ceil(endsAt - now - 1e-3)

@@ -32,31 +32,19 @@ import { StateChange, type DeadClients, type Entry, freeState, type LockState, r
 import { decodeState, encodeState } from './state-encoding.ts'
 import { type EtcdLockNotifications, inboxOf } from './notifications.ts'
 
-/** The maximum number of lock keys whose last known lock state is cached. The least recently used keys are evicted first. */
 const cachedKeysMax = 10_000
-/** The number of keys that a listing fetches per request. */
 const pageKeys = 1_000
-/**
- * If a lock's stored state seems younger than this many milliseconds, its age is not queried from etcd, because etcd
- * reports ages only in whole seconds.
- */
+/** The age of a state that seems younger than this is not queried, because etcd reports ages only in whole seconds. */
 const freshMs = 1_000
-/**
- * The maximum number of etcd leases whose age is queried when a lock's state is read. The limit applies to the lock's
- * holders and to its waiters separately, and the first entries of each list have priority.
- */
+/** The most leases whose age one read queries, for holders and for waiters separately. The first entries have priority. */
 const originsMax = 16
-/** An attempt to change a lock's state sends no further request to etcd after this multiple of `timeoutMs` has elapsed. */
+/** A change sends no further request after this multiple of `timeoutMs`. */
 const timeoutsMax = 2
-/**
- * The number of failed compare-and-set attempts on a lock key after which a client queues for its turn to write. The
- * first failure may only mean that the cached lock state was stale.
- */
+/** A client queues for its turn after this many conflicts. The first may only mean that the cached state was stale. */
 const conflictsMax = 2
 /**
- * The maximum number of clients that one etcd transaction can notify. etcd limits the comparisons in a transaction, and
- * each client needs one. Three comparisons are reserved: two for the lock key, and one for the queue of clients that
- * wait to write that key.
+ * etcd limits the comparisons in a transaction, and each notified client needs one. Two are reserved for the lock key,
+ * and one for the queue of writers.
  */
 const clientsMax = operationsMax - 3
 
@@ -71,7 +59,7 @@ interface Attempt {
   readonly now: number
   /** The etcd lease for writing the lock's state. If undefined, the transaction only confirms that state and does not write it. */
   readonly lease: KeyLease | undefined
-  /** Collects the clients that this attempt finds to be dead, because they no longer listen for notifications of granted locks. */
+  /** Collects the clients that this attempt finds to be dead. */
   readonly dead: DeadClients
   readonly claim: bigint | null
 }
@@ -79,8 +67,8 @@ interface Attempt {
 const absent: KeySnapshot = { revision: 0n, lease: 0n, state: freeState() }
 
 /**
- * Applies acquire, extend or release calls to `change`, a draft of a lock's next state that is not yet written to etcd.
- * `mayBeDone` is true if the previous attempt to write the state may have succeeded, although etcd did not confirm it.
+ * Applies calls to a draft of the next state. `mayBeDone` is true if the previous attempt may have been written,
+ * although etcd did not confirm it.
  */
 type Work = (change: StateChange, mayBeDone: boolean) => void
 
@@ -102,10 +90,7 @@ export class LockStore {
     this.#writeQueue = new WriteQueue(connection, this.#leases, client)
   }
 
-  /**
-   * Applies `work` to the lock's state, retries until etcd confirms the resulting change, and returns that change. Only
-   * one call per key may run at a time.
-   */
+  /** Retries `work` until etcd confirms the resulting change. Only one call per key may run at a time. */
   async change(operation: string, key: string, work: Work): Promise<StateChange> {
     const deadline = performance.now() + timeoutsMax * this.#connection.timeoutMs
     const name = this.#prefix + key
@@ -119,8 +104,8 @@ export class LockStore {
       const change = new StateChange(snapshot.state, { now, wallUs: Date.now() * 1_000, dead, clientsMax })
       work(change, mayBeDone)
       mayBeDone = false
-      // The lock's state needs no write and was read during this call, so no further etcd transaction is needed. If other clients
-      // keep writing the lock key, leave it to them to check whether the lock's first waiter still listens for notifications.
+      // The state needs no write and was read during this call, so no further transaction is needed. If other clients
+      // keep writing the key, leave it to them to check whether the first waiter still listens.
       if (!change.mustWrite && claim === null && conflicts > (change.clients.size === 0 ? 0 : conflictsMax)) return change
       const lastsMs = lastEndOf(change.state, now) - now
       const lease = change.mustWrite ? this.#leases.findLasting(name, lastsMs, now) : undefined
@@ -132,8 +117,7 @@ export class LockStore {
         ;({ snapshot, mayBeDone } = attempt)
         if (attempt.isConflict) conflicts += 1
         const roundTripMs = performance.now() - now
-        // Repeated compare-and-set failures normally make this client queue for its turn to write the lock. Do not queue if
-        // another client was just found to be dead, because that explains the failure.
+        // Do not queue for a turn if another client was just found to be dead, because that explains the conflict.
         if ((change.mustWrite || claim !== null) && conflicts >= conflictsMax && dead.size === deadBefore) {
           const turn: Turn | null = await this.#writeQueue.wait(operation, key, name, { claim, roundTripMs, deadline })
           claim = turn?.claim ?? null
@@ -176,10 +160,7 @@ export class LockStore {
     }
   }
 
-  /**
-   * Sends one etcd transaction. In the result, `isConflict` is true if the comparison failed, and `snapshot` is then
-   * the state that the transaction read.
-   */
+  /** If the comparison failed (`isConflict`), `snapshot` is the state that the transaction read. */
   async #attemptTransaction(
     operation: string,
     key: string,
@@ -206,8 +187,8 @@ export class LockStore {
     try {
       sent = await this.#connection.write(operation, request)
     } catch (error) {
-      // Lock waiters in this process are notified locally, not through etcd. If the failed write may have been applied, they may
-      // have missed a notification, and must repeat their lock requests.
+      // Waiters in this process are notified locally. If the failed write may have been applied, they may have missed a
+      // notification.
       if (ownPushes.length > 0 && mayBeApplied(error)) this.#notifications.reportGap()
       if (lease === undefined || !hasFailureReason('lease-unknown', error)) throw error
       this.#leases.drop(lease)
@@ -249,9 +230,8 @@ export class LockStore {
   }
 
   /**
-   * Shortens the expiry time of each lock holder or waiter if the expiry that was first written to etcd (`origin`)
-   * proves that it expires sooner. The wall clock is used only to select the holders and waiters that are worth a query
-   * to etcd.
+   * Shortens an entry's expiry if its `origin` proves that it expires sooner. The wall clock only selects the entries
+   * that are worth a query.
    */
   async #tightenEndsByOrigin<E extends Entry>(operation: string, entries: Map<string, E>): Promise<void> {
     const wallOffsetMs = Date.now() - performance.now()

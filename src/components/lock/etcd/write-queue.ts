@@ -29,43 +29,31 @@ import { pause } from '../../../std/async/backoff.ts'
 import type { KeyLeases } from './key-leases.ts'
 
 /**
- * Clients take turns to write a contended lock's state. A turn may last this long, plus three of the client's round
- * trips to etcd. These are a poll just before the turn starts, the poll in which the client learns that its turn has
- * started, and the write.
+ * A turn may last this long, plus three round trips: a poll just before the turn starts, the poll in which the client
+ * learns of its turn, and the write.
  */
 const turnMsMin = 250
 const turnRoundTrips = 3
 const turnMsMax = 3_000
 /**
- * Clients that want to write a contended lock key each add a claim to a queue in etcd, and poll that queue. The delay
- * between two polls has two parts. `pauseMsPerClaim` is added for each claim ahead, except the first claim.
- * `pauseShare` is a fraction of the time that the first claim has been at the head of the queue.
+ * The delay between two polls of the queue has two parts. `pauseMsPerClaim` is added for each claim ahead, except the
+ * first. `pauseShare` is a fraction of the time that the first claim has been first.
  */
 const pauseMsPerClaim = 2
 const pauseShare = 1 / 4
 const pauseMsMax = 50
-/**
- * When many clients want to write the same lock key, they wait in a queue. This client tracks who is first in each such
- * queue, for at most this many lock keys.
- */
 const trackedKeysMax = 1_000
 
-/**
- * This client's turn to write a contended lock key. The turn begins when the client's claim (an etcd key that reserves
- * a write) is first in the queue of writers.
- */
+/** A turn begins when the client's claim is first. */
 export interface Turn {
-  /** The etcd revision of this client's claim: the etcd key that reserves its turn to write the lock's state. */
+  /** The revision of this client's claim. */
   readonly claim: bigint
-  /** The lock's etcd key and value at the moment when this client became first in the queue of clients that want to write that key. */
+  /** The lock key as it was when the turn began. */
   readonly item: KeyValue | undefined
 }
 
 interface WaitOptions {
-  /**
-   * The etcd revision of the key (the claim) with which this client has already reserved a turn to write the lock's
-   * state, or null if the client has no claim.
-   */
+  /** The revision of this client's existing claim, or null if it has none. */
   readonly claim: bigint | null
   /** The duration of this client's last request to etcd. */
   readonly roundTripMs: number
@@ -77,9 +65,8 @@ export class WriteQueue {
   readonly #leases: KeyLeases
   readonly #client: string
   /**
-   * For each lock key, the claim (a client's reservation of the next write) that is first in line, and when this client
-   * first saw it there. A claim that stays first for too long is removed, because its client may be dead. That wait may
-   * exceed the timeout of a single call, so the entries are kept between calls.
+   * For each key, the first claim and when this client first saw it there. The wait until such a claim may be removed
+   * can exceed the timeout of a call, so the entries are kept between calls.
    */
   readonly #firstClaims = new Map<string, { readonly revision: bigint; readonly since: number }>()
 
@@ -89,23 +76,18 @@ export class WriteQueue {
     this.#client = client
   }
 
-  /**
-   * Returns the etcd comparison that every write to a lock key must include. The comparison fails if another client is
-   * ahead of this client in the key's queue of writers.
-   */
+  /** Returns the comparison that every write must include. It fails if another client's claim is ahead. */
   writeCondition(key: string, claim: bigint | null): Buffer {
     const { start, end } = this.#claimRange(key)
     return claim === null ? when.allAbsent(start, end) : when.allChangedAfter(start, end, claim - 1n)
   }
 
-  /** Returns the etcd operation that removes this client's entry from the queue of clients that wait to write the lock key. */
   removeClaimOperation(key: string): Buffer {
     return remove(this.#claimRange(key).start + this.#client)
   }
 
   /**
-   * Adds this client's claim (an etcd key that reserves its turn) to the queue of clients that want to write the lock's
-   * state, unless the claim is already there. Then waits until the claim is first. Returns null if the deadline passes
+   * Adds this client's claim unless it exists, and waits until the claim is first. Returns null if the deadline passes
    * before that. `name` is the lock's key in etcd.
    */
   async wait(operation: string, key: string, name: string, { claim, roundTripMs, deadline }: WaitOptions): Promise<Turn | null> {
@@ -116,7 +98,7 @@ export class WriteQueue {
     let hasClaim = claim !== null
     let overdue: KeyValue | null = null
     while (performance.now() <= deadline) {
-      // The etcd lease only ensures that an abandoned claim (the etcd key that reserves a client's turn to write) is eventually deleted.
+      // The etcd lease only ensures that an abandoned claim is eventually deleted.
       const lease = hasClaim ? undefined : this.#leases.findLasting(ownClaimKey, 0, performance.now())
       if (lease === null) {
         await this.#leases.assign(operation, ownClaimKey, 0)
@@ -163,11 +145,7 @@ export class WriteQueue {
     return 0
   }
 
-  /**
-   * Returns the range of the etcd keys with which clients reserve their turn to write a lock's state (their claims).
-   * The range's prefix includes the length of the lock key, so the ranges of two locks never overlap, whatever
-   * characters their keys contain.
-   */
+  /** The prefix includes the length of the lock key, so the ranges of two locks never overlap, whatever their keys contain. */
   #claimRange(key: string): { readonly start: string; readonly end: string } {
     const stem = `${this.#connection.prefix}claim/${key.length}/${key}`
     return { start: `${stem}/`, end: `${stem}0` }

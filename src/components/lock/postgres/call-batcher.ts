@@ -5,10 +5,7 @@
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { Coalescer } from '../../../std/async/coalescer.ts'
 
-/**
- * The maximum number of lock calls in one SQL statement. The rows of their lock keys stay locked until all of these
- * calls have finished.
- */
+/** The rows of a batch's keys stay locked until all of its calls have finished. */
 const batchCallsMax = 100
 
 interface KeyedCall {
@@ -25,22 +22,15 @@ const compare = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0)
 
 type Order = (a: KeyedCall, b: KeyedCall) => number
 
-/** Sorts by key, for calls that first lock the row of their key. Calls with the same key stay in order of arrival. */
+/** For calls that first lock the row of their key. Calls with the same key stay in order of arrival. */
 export const byKey: Order = (a, b) => compare(a.key, b.key)
-/**
- * Sorts calls that change the rows of lock holders, by lock key and then by holder id. A consistent order prevents
- * deadlocks. Sorting by key alone is not enough, because a call that extends a lease locks only the holder's row, not
- * the key's row.
- */
+/** Sorting by key alone could deadlock, because an extension locks only the holder's row, not the key's row. */
 export const byHolder: Order = (a, b) => byKey(a, b) || compare(a.id, b.id)
 
 export class CallBatcher<Call extends KeyedCall, Result> {
-  /**
-   * The sort order of the lock calls that are sent in one statement. All clients lock rows in the same order, so two
-   * such statements cannot deadlock.
-   */
+  /** All clients lock rows in the same order, so two batches cannot deadlock. */
   readonly #order: Order
-  /** Sends a batch of calls, and returns their results in the same order. */
+  /** Returns the results in the order of the calls. */
   readonly #send: (calls: readonly Call[]) => Promise<readonly Result[]>
   readonly #queue: QueuedCall<Call, Result>[] = []
   readonly #coalescer = new Coalescer(() => this.#sendNext())

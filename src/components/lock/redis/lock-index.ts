@@ -12,21 +12,17 @@ import { pause } from '../../../std/async/backoff.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { Coalescer } from '../../../std/async/coalescer.ts'
 
-/** The delay before the next write to the Redis index from which locks are listed. `retryMs` applies instead after a failed write. */
+/** The delay before the next write. `retryMs` applies instead after a failed write. */
 const batchDelayMs = 25
 const retryMs = 1_000
-/**
- * The maximum number of entries that wait to be written to the index from which locks are listed. Beyond this limit, a
- * lease is indexed only at its next extension.
- */
+/** Beyond this limit, a lease is indexed only at its next extension. */
 const pendingEntriesMax = 100_000
-/** The maximum number of entries in one write to the index of lock acquisitions, and in one read of that index for a listing. */
 const writeEntriesMax = 1_000
 const readEntriesMax = 200_000
 
 /**
- * Updates the index that is used to list locks. KEYS[1] is the index. ARGV contains pairs of an entry and its lifetime
- * in milliseconds, where 0 removes the entry. Each call of the script can remove more expired entries than it adds.
+ * KEYS[1] is the index. ARGV contains pairs of an entry and its lifetime in milliseconds, where 0 removes the entry.
+ * Each call can remove more expired entries than it adds.
  */
 const writeScript = redisScript(`
 local I, time = KEYS[1], redis.call('TIME')
@@ -45,10 +41,7 @@ end
 if longest > 0 and redis.call('PTTL', I) < longest then redis.call('PEXPIRE', I, longest) end
 `)
 
-/**
- * Reads the index that is used to list locks. This is a script, because a Redis client with the `scaleReads` option
- * would send a plain read to a replica.
- */
+/** This is a script, because a Redis client with the `scaleReads` option would send a plain read to a replica. */
 const readScript = redisScript(`return redis.call('ZRANGE', KEYS[1], -${readEntriesMax}, -1)`)
 
 interface PendingEntry {
@@ -56,7 +49,6 @@ interface PendingEntry {
   /** The id of the acquisition. Empty if another client holds the key. */
   readonly id: string
   readonly ms: number
-  /** True if the index of lock acquisitions in Redis may already contain this entry. */
   readonly mayBeIndexed: boolean
 }
 
@@ -67,7 +59,7 @@ export class LockIndex {
   readonly #connection: RedisConnection
   readonly #name: string
   readonly #writes = new Coalescer(() => this.#write())
-  /** The pending updates to the index that is used to list locks, keyed by `nameOf`. */
+  /** Keyed by `nameOf`. */
   #pending = new Map<string, PendingEntry>()
   #isBatching = false
 
@@ -76,18 +68,12 @@ export class LockIndex {
     this.#name = `${prefix}index`
   }
 
-  /**
-   * Adds an entry to the index from which locks are listed. The entry says that an acquisition holds the lock key, or
-   * waits for it, for at most `ms` milliseconds.
-   */
+  /** Records that an acquisition holds the key, or waits for it, for at most `ms`. */
   add(key: string, id: string, ms: number, mayBeIndexed: boolean): void {
     this.#enqueue({ key, id, ms, mayBeIndexed: this.#pending.get(nameOf(key, id))?.mayBeIndexed ?? mayBeIndexed })
   }
 
-  /**
-   * Adds a lock key that another client holds to the index from which locks are listed, because that client might not
-   * add the key itself.
-   */
+  /** Adds a key that another client holds, because that client might not add the key itself. */
   addHeld(key: string, ms: number): void {
     this.add(key, '', ms, true)
   }
@@ -98,7 +84,7 @@ export class LockIndex {
     else this.#enqueue({ key, id, ms: 0, mayBeIndexed: true })
   }
 
-  /** Returns the lock keys that may be in use. Waits briefly first, so that other clients can write their pending index entries. */
+  /** Returns the keys that may be in use. Waits briefly first, so that other clients can write their pending entries. */
   async keys(): Promise<string[]> {
     await Promise.all([this.#writes.run(), pause(2 * batchDelayMs, this.#connection.lifetime.signal)])
     const entries = (await this.#connection.script('listing locks', readScript, this.#name, [])) as string[]

@@ -12,12 +12,9 @@ import type { LockEvents } from '../contract.ts'
 import type { RedisClient, RedisConnection } from '../../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../../connections/redis/subscription.ts'
 
-/**
- * When a client is subscribed to this many pub/sub channels, it unsubscribes from the channels of locks that have no
- * waiters. Applies only to a Redis cluster.
- */
+/** With this many channels, a client of a cluster unsubscribes from the locks that have no waiters. */
 const idleChannelsMax = 256
-/** How long a lock notification may still arrive on a pub/sub channel after the last waiter's deadline, in milliseconds. */
+/** How long a notification may still arrive after the last waiter's deadline. */
 const channelSlackMs = 60_000
 
 export class RedisLockNotifications {
@@ -26,9 +23,9 @@ export class RedisLockNotifications {
   #events: LockEvents | null = null
   #subscription: RedisSubscription | null = null
   #hasListened = false
-  /** The connection that subscribes to the per-lock channels. Used only in a cluster. */
+  /** Used only in a cluster. */
   #subscriber: RedisClient | null = null
-  /** The subscribed pub/sub channels, each with the time until which it is needed. Used only in a Redis cluster. */
+  /** The subscribed channels of a cluster, each with the time until which it is needed. */
   readonly #channels = new Map<string, { until: number; ready: Promise<void> }>()
 
   constructor(connection: RedisConnection, prefix: string, client: string) {
@@ -41,9 +38,8 @@ export class RedisLockNotifications {
   }
 
   /**
-   * Resolves once this client has subscribed to the notifications for this lock. Returns undefined if it has already
-   * subscribed on a single server. On a single server, the `gap` callback reports any later loss of notifications. In a
-   * cluster, a loss is not reported, so waiters must poll.
+   * Resolves once this client has subscribed for this lock. Returns undefined if it has already subscribed on a single
+   * server, where `gap` reports any later loss. In a cluster, a loss is not reported, so waiters must poll.
    */
   ready(redisKey: string, forMs: number): Promise<void> | undefined {
     if (this.#connection.cluster) return this.#readyInCluster(redisKey, forMs)

@@ -8,7 +8,7 @@
  *   m<last> <limit> <used> <earliest> <seq>    any other state
  *
  * `last` is the last token in 16 digits, and `used` is the number of permits in use. No lease expires before the time
- * `earliest`. `seq` is the sequence number of the last waiter.
+ * `earliest`. `seq` is the sequence number of the last waiter. In a reply, `tokenBefore` is `last` before the call.
  *
  * In form x, the token is also the time of the grant. From that time, the lease lasts for `keep` minus the holder's
  * token retention time (`tokenMemoryMs`). The holder's client name ends with that retention time. If a client of
@@ -32,10 +32,7 @@ import { readWriteLimit } from '../contract.ts'
 
 export interface LockScriptOptions {
   readonly prefix: string
-  /**
-   * True for a Redis cluster. Notifications are then published on the shard that stores the lock, because only there
-   * does the reply count the subscribers.
-   */
+  /** In a cluster, notifications are published on the lock's shard, because only there does the reply count the subscribers. */
   readonly cluster: boolean
   readonly waitersMax: number
   readonly memoryMs: number
@@ -47,24 +44,14 @@ local us = time[1] * 1000000 + time[2]
 local now = math.floor(us / 1000)
 `
 
-/**
- * The Lua pattern for the state of a lock with a single holder (a string that starts with `x`). Captures the token,
- * `keep` (the duration of the lease plus the token retention time), the permits, the limit and the holder's id.
- */
+/** Matches form x, and captures its five fields. */
 const holderPattern = "'^x(%d+) (%d+) (%d+) (%d+) (.*)$'"
 
 const memoryPattern = ':m(%d+)/'
 
-/**
- * Appends a client's `tokenMemoryMs` (how long a key's last fencing token is retained) to the client's name. Other
- * clients can then read the value from the ids of that client's lock acquisitions.
- */
+/** Other clients read the value from the ids of this client's acquisitions. */
 export const withTokenMemory = (client: string, memoryMs: number): string => `${client}:m${memoryMs}`
 
-/**
- * Extracts a client's retention time for fencing tokens (`tokenMemoryMs`) from the id of one of its lock acquisitions.
- * Returns `defaultMs` if the id does not contain the value.
- */
 export const tokenMemoryMsOf = (id: string, defaultMs: number): number => Number(/:m(\d+)\//.exec(id)?.[1] ?? defaultMs)
 
 /**
@@ -176,16 +163,9 @@ end
 `
 
 /**
- * The script that acquires a lock. KEYS[1] is the lock. ARGV contains:
- *
- * - The id of the acquisition.
- * - The ttl, plus the time for which the last fencing token is retained (`tokenMemoryMs`).
- * - The wait time.
- * - The value that the new token must exceed (`tokenFloor`), in 16 digits.
- * - The text ' permits limit ' with those two numbers, unless the request is for an exclusive lock.
- *
- * Returns the token as text, or { state, token or limit, ms, tokenBefore }. `tokenBefore` is the lock's last token
- * before the call.
+ * ARGV contains the id, the ttl plus `tokenMemoryMs`, the wait time, `tokenFloor` in 16 digits, and the text ' permits
+ * limit ' with those two numbers, unless the lock is exclusive. Returns the token as text, or { state, token or limit,
+ * ms, tokenBefore }.
  *
  * The script uses PSETEX instead of SET with PX. Inside a script, SET with PX takes twice as long, because the server
  * rewrites the command for its replicas.
@@ -247,11 +227,7 @@ save()
 return { 0, before, endsIn(), before }
 `
 
-/**
- * The script that releases a lock. KEYS[1] is the lock, and ARGV[1] is the acquisition id. Returns 1 if the caller was
- * the only holder of an uncontended lock. Otherwise returns { held, tokenBefore }: whether the acquisition still
- * existed, and the lock's last fencing token before the call.
- */
+/** ARGV[1] is the id. Returns 1 if the caller was the only holder of an uncontended lock, or else { held, tokenBefore }. */
 const release = (stateMachine: string): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
@@ -279,11 +255,7 @@ save()
 return { found, before }
 `
 
-/**
- * The script that extends a lease. KEYS[1] is the lock, and ARGV contains the id, the token and the ttl. Returns 1 if
- * the caller is the only holder of an uncontended lock. Otherwise returns a pair: whether the caller still holds the
- * lock, and the lock's last fencing token.
- */
+/** ARGV: id, token, ttl. Returns 1 if the caller is the only holder of an uncontended lock, or else { held, tokenBefore }. */
 const extend = ({ memoryMs }: LockScriptOptions): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
@@ -312,10 +284,7 @@ for _, name in ipairs({ ':h', ':q', ':w' }) do redis.call('PEXPIRE', L .. name, 
 return { 1, last }
 `
 
-/**
- * The script that breaks a lock. KEYS[1] is the lock, and ARGV[1] is a holder's id, or empty for all holders. Returns
- * the number of broken leases.
- */
+/** ARGV[1] is a holder's id, or empty for all holders. Returns the number of broken leases. */
 const breakHolders = (stateMachine: string): string => `
 local L, id = KEYS[1], ARGV[1]
 local value = redis.call('GET', L)
@@ -336,10 +305,7 @@ save()
 return broken
 `
 
-/**
- * The script that reads the status of the lock at KEYS[1]. Returns the server's time, the state string, the number of
- * waiters, and the holders.
- */
+/** Returns the server's time, the state string, the number of waiters, and the holders. */
 const status = `
 ${clock}
 return { now, redis.call('GET', KEYS[1]) or '', redis.call('ZCARD', KEYS[1] .. ':q'), redis.call('HGETALL', KEYS[1] .. ':h') }

@@ -26,9 +26,7 @@ import { withTimeout } from '../../../std/async/timeout.ts'
 /** A socket path must fit in 104 bytes (macOS; Linux has 108). */
 const pathBytesMax = 100
 const nameBytes = 'xxxxxxxxxxxx.sock'.length
-/** The longest wait for a client to acknowledge a notification, in milliseconds. */
 const ackMs = 500
-/** The maximum number of socket connections that stay open for notifying other lock clients. */
 const peersMax = 256
 const ack = 'k'
 
@@ -46,7 +44,6 @@ export class SqliteLockNotifications {
   readonly #peers = new Map<string, Peer>()
   #listening: Promise<void> | null = null
 
-  /** All sockets are closed when `lifetime` ends. */
   constructor(lifetime: Lifetime, file: string, client: string, onLine: (line: string) => void) {
     this.#lifetime = lifetime
     this.#file = resolve(file)
@@ -55,7 +52,6 @@ export class SqliteLockNotifications {
     this.#onLine = onLine
   }
 
-  /** Resolves when this client is listening for notifications. */
   ready(): Promise<void> {
     this.#listening ??= this.#lifetime
       .call(() => this.#listen())
@@ -66,7 +62,6 @@ export class SqliteLockNotifications {
     return this.#listening
   }
 
-  /** Writes a line to a client's socket. Returns false if the client is dead. */
   async send(client: string, line: string): Promise<boolean> {
     // A cached connection may have just broken. Only a new connection shows reliably whether the client is dead.
     const known = this.#peers.get(client)
@@ -175,8 +170,8 @@ function readLines(socket: Socket, onLine: (line: string) => void): void {
 }
 
 /**
- * Returns the folder for the sockets. The folder is next to the database file, so that all processes that share the
- * file can find it. If that path is too long for a socket, the folder is in the temporary directory instead.
+ * The folder is next to the database file, so that all processes that share the file can find it. If that path is too
+ * long for a socket, the folder is in the temporary directory instead.
  */
 function socketDirectory(file: string): string {
   const real = join(realpathSync(dirname(file)), basename(file))

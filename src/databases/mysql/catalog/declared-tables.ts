@@ -23,7 +23,7 @@ import { type TableCondition, triggerExistsSql } from './triggers.ts'
 import { definitionOf, definitionQuery, keySignatureOf, quoted, quotedTable } from './table-metadata.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset, sortedLengthMax } from '../methods/columns.ts'
 
-/** Formats a name as a string literal. The meaning of a backslash depends on the SQL mode, so a name with one is written in hex. */
+/** The meaning of a backslash depends on the SQL mode, so a name with one is written in hex. */
 const nameLiteral = (name: string): string =>
   name.includes('\\') ? `_utf8mb4 x'${Buffer.from(name).toString('hex')}'` : `'${name.replaceAll("'", "''")}'`
 
@@ -32,11 +32,10 @@ function schemaSql(name: string): string {
   return schema === null ? 'database()' : nameLiteral(schema)
 }
 
-/** Returns an SQL condition that selects a table in information_schema. */
 const tableCondition = (name: string, schemaColumn = 'table_schema', tableColumn = 'table_name'): string =>
   `${schemaColumn} = ${schemaSql(name)} and ${tableColumn} = ${nameLiteral(splitTableName(name)[1])}`
 
-/** Returns an SQL expression for whether the table has triggers: 'yes', 'no' or 'unknown'. */
+/** The expression yields 'yes', 'no' or 'unknown'. */
 function triggersSql(name: string): string {
   const isTable: TableCondition = (...columns) => tableCondition(name, ...columns)
   return `case when ${triggerExistsSql(isTable)} then 'yes' when ${seesTriggersSql(schemaSql(name), tableCondition(name))} then 'no' else 'unknown' end`
@@ -47,8 +46,8 @@ const tableQuery = (name: string): string =>
 from information_schema.tables where ${tableCondition(name)}`
 
 /**
- * Returns a query that checks whether a table exists. In a transaction, MariaDB's information_schema omits a table that
- * is being altered. A query that only lists names opens no table, and so omits none.
+ * In a transaction, MariaDB's information_schema omits a table that is being altered. A query that only lists names
+ * opens no table, and so omits none.
  */
 const listedQuery = (name: string): string =>
   `select table_name from information_schema.tables where ${tableCondition(name, 'table_schema', 'cast(table_name as binary)')}`
@@ -79,8 +78,7 @@ export const tableCatalog: TableCatalog = {
   async describe(database, name) {
     const [table] = await runQuery(database, tableQuery(name))
     if (table === undefined && (await runQuery(database, listedQuery(name))).length === 0) return null
-    // Read the table's definition first, so that the later check for table changes (`verify`) detects an ALTER TABLE that happens
-    // during the following queries.
+    // Read the definition first, so that `verify` detects an ALTER TABLE during the following queries.
     const definition = definitionOf(await runQuery(database, definitionQuery(name)))
     const columns = await runQuery(database, columnsQuery(name))
     if (table === undefined || columns.length === 0) throw tableChangedError(name)
@@ -189,7 +187,7 @@ export const tableCatalog: TableCatalog = {
 /** MySQL 8 returns some columns of information_schema as bytes. */
 const textOf = (value: unknown): string => (value instanceof Uint8Array ? Buffer.from(value).toString() : String(value))
 
-/** Matches the definition of a column whose only check is the one that makes it a JSON column on MariaDB. The value type makes that check. */
+/** Matches a column whose only check is the one that makes it JSON on MariaDB. The value type makes that check. */
 const jsonCheck = /^((`[^`]+`) longtext .*) CHECK \(json_valid\(\2\)\)$/
 
 function defaultIn(line: string): string | null {
@@ -290,8 +288,8 @@ function textTypeOf(column: Row, lengthMax: number): ValueType {
     if (!caseOnlyCollation.test(collation) || !/^[ -~]*$/.test(stored)) return null
     return collation.endsWith('_ci') ? stored.toLowerCase() : stored
   })
-  // The stored value cannot be predicted for a string with a trailing space, because CHAR strips trailing spaces and most
-  // collations ignore them. Character sets other than utf8mb4 may also lack some of the string's characters.
+  // CHAR strips trailing spaces, and most collations ignore them. Character sets other than utf8mb4 may also lack some
+  // characters. The stored value of such a string cannot be predicted.
   const isUncertain = charset === 'utf8mb4' ? / $/ : charset.startsWith('utf8') ? / $|[\ud800-\udfff]/ : / $|[^ -~]/
   // Padding with spaces sorts 'a' after 'a\n', so strings with characters below the space have no rank.
   const rank = (value: NonNull) =>

@@ -12,10 +12,10 @@ const identifier = /`((?:[^`]|``)+)`/g
 
 export const namesIn = (sql = ''): string[] => [...sql.matchAll(identifier)].map(([, name = '']) => name.replaceAll('``', '`'))
 
-/** Matches a unique key of MariaDB that lets rows share the other key columns as long as their periods do not overlap. */
+/** Matches a unique key of MariaDB that lets rows share the other key columns if their periods do not overlap. */
 export const overlapKeyPattern = /^ *(?:PRIMARY|UNIQUE) KEY .*` WITHOUT OVERLAPS\)/m
 
-/** Returns the quoted name of the column in which a system-versioned table stores the end of each version, if it declares that column. */
+/** Returns the quoted column in which a system-versioned table stores the end of each version, if it declares one. */
 export const rowEndOf = (definition: string): string | undefined => /^ *PERIOD FOR SYSTEM_TIME \(`.*`, (`.*`)\)/m.exec(definition)?.[1]
 
 const periodPattern = /^ *PERIOD FOR (`.*`) \((`.*`), (`.*`)\)(?=,?$)/m
@@ -66,10 +66,7 @@ export const primaryKeyOf = (lines: readonly string[]): string[] => namesIn(line
 const isRangeCheck = (sql: string): boolean =>
   !/<>|<=>/.test(sql) && /^[\s\d.()+-]*$/.test(sql.replace(identifier, '').replace(/[<>]=?|\b(?:and|between)\b/gi, ''))
 
-/**
- * Returns the table's checks, unique keys, foreign keys and UNSIGNED columns. A rule on a generated column counts as a
- * rule on the columns from which that column is computed.
- */
+/** Includes unique keys, foreign keys and UNSIGNED columns. A rule on a generated column applies to its sources. */
 export function constraintsOf(lines: readonly string[], unsignedColumns: readonly string[]): RowConstraint[] {
   const lowerNames = (sql: string | undefined): string[] => namesIn(sql).map((name) => name.toLowerCase())
   const constraints = [

@@ -14,11 +14,10 @@ import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 export interface MetadataCheckOptions {
   readonly name: string
   readonly catalog: TableMetadataCache
-  /** True if multiple statements may be sent in one call. */
   readonly multiStatements: boolean
 }
 
-/** A query that must run after a call's last statement. That statement is not known in advance, so each round trip ends with the query. */
+/** A query that must follow a call's last statement. That is not known in advance, so each round trip ends with the query. */
 export interface TrailingQuery {
   sql(): string
   /** Undefined unless the latest round trip has included the query. */
@@ -39,10 +38,7 @@ export class MetadataCheck {
     this.#options = options
   }
 
-  /**
-   * Forgets which tables have been checked against their cached metadata. Call it when the transaction may have
-   * released its table locks, because other sessions may then alter the tables.
-   */
+  /** Call this when the transaction may have released its table locks, because other sessions may then alter the tables. */
   invalidate(): void {
     this.#checked.clear()
     this.lockedDefinitions.clear()
@@ -86,7 +82,6 @@ export class MetadataCheck {
     if (definitionOf(rowsOf(definitionResult)) !== table.definition) this.refuseAltered(table)
   }
 
-  /** Drops the cached metadata of a table that has changed, and throws 'sql-conflict'. */
   refuseAltered(table: TableMetadata): never {
     const { name, catalog } = this.#options
     catalog.invalidate(table.name)

@@ -5,7 +5,6 @@ import type { SequenceReaders } from './sequence-readers.ts'
 import { type ProgramFilters, programsVersionQuery, readProgramBodies, readProgramFilters } from './stored-programs.ts'
 import { findVariableList, fitsMysqlList } from './variable-list.ts'
 
-/** How long the description of the stored programs is used before it is read again, in milliseconds. */
 const programsTtlMs = 5_000
 
 export interface Programs extends ProgramFilters {

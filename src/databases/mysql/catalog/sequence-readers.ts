@@ -137,7 +137,7 @@ export class SequenceReaders {
 
 const quotedOrComment = /`[^`]*`|"[^"]*"|'[^']*'|\/\*(?!M?!)[\s\S]*?\*\/|(?:--(?=\s)|#)[^\n]*/g
 
-/** Removes the comments, and whatever is in quotes. A body with an escaped quote stays whole, because the SQL mode decides what that means. */
+/** Removes comments and quoted text. A body with an escaped quote stays whole, because its meaning depends on the SQL mode. */
 const codeOf = (body: string): string =>
   /\\['"]/.test(body) ? body : body.replace(quotedOrComment, (text) => (text[0] === "'" ? "''" : /^[`"]/.test(text) ? '`name`' : ' '))
 

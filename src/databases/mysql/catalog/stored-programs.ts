@@ -28,8 +28,8 @@ const namesQuery = unionOf(calledNames, triggerNames)
 const definitionsQuery = unionOf(routineBodies, triggerBodies)
 
 /**
- * Returns a query for a `version` that changes with the results of `readProgramFilters` and `readProgramBodies`. A
- * read-only session runs no trigger.
+ * The `version` changes with the results of `readProgramFilters` and `readProgramBodies`. A read-only session runs no
+ * trigger.
  */
 export const programsVersionQuery = (isReadOnly: boolean): string =>
   `select concat(count(*), ' ', coalesce(sum(crc32(concat_ws(' ', kind, name, body))), 0)) as version
@@ -85,7 +85,7 @@ export const namesInSql = (words: string): string[] =>
     (name) => /^[^\ud800-\udfff]{1,64}$/.test(name),
   )
 
-/** Returns a query that finds a row if one of these string literals names a view or a routine. A view's schema may be among them. */
+/** Finds a row if one of these string literals names a view or a routine. A view's schema may be among them. */
 export const viewOrRoutineQuery = (names: readonly string[]): string =>
   `select 1 from information_schema.views where table_schema in (database(), ${names.join()}) and table_name in (${names.join()})
 union all select 1 from information_schema.routines where routine_schema = database() and routine_name in (${names.join()}) limit 1`

@@ -36,7 +36,7 @@ export interface TableMetadata {
   readonly floatColumns: readonly string[]
   /** The unique keys. Each key is a sorted, comma-separated list of lowercase column names. */
   readonly uniqueKeys: readonly string[]
-  /** The number of unique indexes, including the indexes on expressions and prefixes that `uniqueKeys` omits. */
+  /** Includes the indexes on expressions and prefixes that `uniqueKeys` omits. */
   readonly uniqueIndexCount: number
   /** The columns of the primary key, in lower case. */
   readonly primaryKey: readonly string[]
@@ -62,7 +62,6 @@ export interface TableMetadata {
   readonly definition: string | null
 }
 
-/** The maximum number of cached tables per participant. Beyond this limit, the table that was loaded first is evicted. */
 const tablesMax = 1_000
 
 export class TableMetadataCache {
@@ -77,7 +76,7 @@ export class TableMetadataCache {
     this.#charsets = new Charsets(quote)
   }
 
-  /** Returns the cached metadata of a table. Reloads it if one of `columns` is unknown, because that column may have been added since. */
+  /** Reloads the metadata if one of `columns` is unknown, because that column may have been added since. */
   async get(name: string, columns: readonly string[], connection: Connection, options: RunOptions): Promise<TableMetadata> {
     const cached = this.#tables.get(name)
     if (cached !== undefined && columns.every((column) => cached.columns.has(column.toLowerCase()))) return cached
@@ -88,8 +87,8 @@ export class TableMetadataCache {
     const updateTriggerSql = triggerExistsSql(isTable, 'UPDATE')
     const query = async (text: string) =>
       rowsOf((await connection.run(text, { ...options, isTraced: false, shape: `looking up the table ${name}` }))[0])
-    // Read the table's definition before its other metadata. After the first statement on the table, the definition is read again
-    // and compared with this one. That detects any change made during the metadata queries below.
+    // Read the definition first. It is compared after the first statement on the table, which then also detects any
+    // change during the queries below.
     const definition = await query(definitionQuery(name)).then(definitionOf, nullIfInaccessible)
     const [table] = await query(
       `select engine as engine, table_type = 'SYSTEM VERSIONED' or ${updateTriggerSql} as observed, ${triggerExistsSql(isTable, 'INSERT')} as has_insert_trigger, ${seesTriggersSql('t.table_schema', where)} as sees_triggers from information_schema.tables t where ${where}`,
@@ -145,7 +144,7 @@ export class TableMetadataCache {
     return found
   }
 
-  /** Like `get`, but throws 'statement-refused' if the table's storage engine cannot roll back a write, or if a default assigns a user variable. */
+  /** Throws 'statement-refused' if the storage engine cannot roll back a write, or if a default assigns a user variable. */
   async getWritable(name: string, columns: readonly string[], connection: Connection, options: RunOptions): Promise<TableMetadata> {
     const table = await this.get(name, columns, connection, options)
     if (table.engine !== null && table.engine.toLowerCase() !== 'innodb') {
@@ -173,12 +172,10 @@ export class TableMetadataCache {
     return typeof this.#tables.get(name)?.definition === 'string'
   }
 
-  /** Drops the cached metadata of a table whose column types or keys may have changed. */
   invalidate(name: string): void {
     this.#tables.delete(name)
   }
 
-  /** Drops the cached metadata of all tables. */
   clear(): void {
     this.#tables.clear()
   }
@@ -218,7 +215,6 @@ function defaultOf({ name, extra, otherwise: defaultValue }: Row): [name: string
   return /^\w+\(.*\)$/.test(text) ? [[String(name).toLowerCase(), text]] : []
 }
 
-/** Quotes an identifier. */
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
 
 const assignsVariable = (definition: string): boolean =>
@@ -230,25 +226,22 @@ export const quotedTable = (name: string): string => quoted(name).replace('.', '
 export const definitionQuery = (name: string): string => `show create table ${quotedTable(name)}`
 
 /**
- * Returns the normalized output of SHOW CREATE TABLE. The next AUTO_INCREMENT value is removed, because every insert
- * changes it. The value is matched only after the column list, because a column comment may contain the same text.
- * Identifiers are always quoted with backticks, regardless of the session's SQL mode.
+ * Normalizes the output of SHOW CREATE TABLE. The next AUTO_INCREMENT value is removed, because every insert changes
+ * it. It is matched only after the column list, because a column comment may contain the same text. Identifiers get
+ * backticks, regardless of the session's SQL mode.
  */
 export function definitionOf([row]: readonly Row[]): string | null {
   const text = row?.['Create Table']
   return typeof text === 'string' ? withBackticks(text.replace(/^(\)[^']*?) AUTO_INCREMENT=\d+/m, '$1')) : null
 }
 
-/** Matches a name in double quotes. It also matches names in backticks and strings, so that a double quote inside them is skipped. */
+/** Matches a name in double quotes. Names in backticks and strings match too, to skip a double quote inside them. */
 const ansiQuotedName = /`[^`]*`|'(?:[^'\\]|\\.)*'|"((?:[^"]|"")*)"/g
 
 const withBackticks = (sql: string): string =>
   sql.includes('"') ? sql.replace(ansiQuotedName, (found, name) => (name === undefined ? found : quoted(name.replaceAll('""', '"')))) : sql
 
-/**
- * Converts a failure to read a table's definition to null, because some accounts may write to a table but not read its
- * definition. If the table is missing, the next query reports that.
- */
+/** Some accounts may write to a table but not read its definition. If the table is missing, the next query reports that. */
 export function nullIfInaccessible(error: unknown): null {
   if (HeadraceError.is(error) && (error.code === 'engine-refused' || error.code === 'sql-failed')) return null
   throw error

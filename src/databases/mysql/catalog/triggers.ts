@@ -1,9 +1,8 @@
 /** Finds out which triggers a table has, and which columns they may set. */
 
-/** Returns an SQL condition that selects one table in a view of information_schema, given the names of the view's columns. */
+/** Selects one table in a view of information_schema, given the names of the view's columns. */
 export type TableCondition = (schemaColumn: string, tableColumn: string) => string
 
-/** Returns an SQL condition that is true if the table has a trigger, or a trigger for `event` if that is given. */
 export const triggerExistsSql = (isTable: TableCondition, event?: 'INSERT' | 'UPDATE'): string =>
   `exists (select 1 from information_schema.triggers where ${isTable('event_object_schema', 'event_object_table')}${event === undefined ? '' : ` and event_manipulation = '${event}'`})`
 

@@ -8,17 +8,14 @@ import type { Quote } from './values.ts'
 
 export type CanEncode = (text: string) => boolean
 
-/** The character sets whose characters are known without querying the server. Null means that the set can encode every character. */
+/** These sets need no query. Null means that the set can encode every character. */
 const builtInCharsets: Readonly<Record<string, CanEncode | null>> = {
   ...Object.fromEntries(['utf8mb4', 'utf16', 'utf16le', 'utf32', 'gb18030', 'binary'].map((name) => [name, null])),
   ...Object.fromEntries(['utf8', 'utf8mb3', 'ucs2'].map((name) => [name, (text: string) => !/[\ud800-\udfff]/.test(text)])),
   ascii: (text) => !/[\u0080-\uffff]/.test(text),
 }
 
-/**
- * The number of code points in Unicode's Basic Multilingual Plane. Only character sets in `builtInCharsets` can encode
- * characters beyond that plane.
- */
+/** Only the sets in `builtInCharsets` can encode characters beyond Unicode's Basic Multilingual Plane. */
 const codePointsMax = 0x10000
 const isSurrogate = (code: number): boolean => code >= 0xd800 && code <= 0xdfff
 
@@ -30,7 +27,7 @@ export class Charsets {
     this.#quote = quote
   }
 
-  /** Returns a function that tests whether the character set can encode a string, or null if the set can encode every character. */
+  /** Returns null if the set can encode every character. */
   async canEncodeFor(charset: string, query: (text: string) => Promise<Row[]>): Promise<CanEncode | null> {
     const cached = this.#encodabilityTests.get(charset)
     if (cached !== undefined) return cached

@@ -27,11 +27,11 @@ export interface Column {
   readonly scale: number | null
   readonly isUnsigned: boolean
   readonly isNullable: boolean
-  /** True for a generated column, and for the row start and row end of a system-versioned table. The server refuses values for them. */
+  /** Also true for the row start and row end of a system-versioned table. The server refuses values for such columns. */
   readonly isGenerated: boolean
   readonly charset: string | null
   readonly collation: string | null
-  /** Tests whether the column's character set can encode all characters of a string. Null if it can encode every character. */
+  /** Null if the column's character set can encode every character. */
   readonly canEncode: CanEncode | null
 }
 
@@ -49,10 +49,7 @@ const typesByKind: Readonly<Record<Exclude<ColumnKind, 'other'>, string>> = {
 export const kindOf = (type: string): ColumnKind =>
   (Object.keys(typesByKind) as (keyof typeof typesByKind)[]).find((kind) => typesByKind[kind].split(' ').includes(type)) ?? 'other'
 
-/**
- * Returns the SQL literal for a value that is stored in a column or added to it. Throws 'sql-failed' if the value does
- * not suit the column's type.
- */
+/** For a value that is stored in a column or added to it. Throws 'sql-failed' if the value does not suit the type. */
 export function valueLiteral(column: Column, given: SqlValue | undefined, quote: Quote): string {
   if (given instanceof RisingTime) return risingTimeSql(given)
   const { kind, name } = column
@@ -77,8 +74,7 @@ export function valueLiteral(column: Column, given: SqlValue | undefined, quote:
     case 'double':
     case 'float': {
       const number = Number(normalizeNumber(column, value, quote))
-      // Round the value to single precision. The server widens a FLOAT to a double before comparing, so a stored 0.1 does not
-      // equal the double 0.1.
+      // The server widens a FLOAT to a double before comparing, so a stored 0.1 does not equal the double 0.1.
       const storedValue = kind === 'float' && Number.isFinite(Math.fround(number)) ? Math.fround(number) : number
       return storedValue.toExponential()
     }
@@ -91,10 +87,7 @@ export function valueLiteral(column: Column, given: SqlValue | undefined, quote:
   }
 }
 
-/**
- * Returns the SQL literal for a key to search for, or 'null' if the column cannot contain that value. Throws
- * 'sql-failed' if the value does not suit the column's type.
- */
+/** Returns 'null' if the column cannot contain the key. Throws 'sql-failed' if the value does not suit the type. */
 export function keyLiteral(column: Column, value: SqlValue | undefined, quote: Quote): string {
   if (value === null || value === undefined) return literal(value, column.name, quote)
   if (column.kind === 'exact' || column.kind === 'bit') {
@@ -130,7 +123,7 @@ export function boundLiteral(column: Column, value: SqlValue, quote: Quote): str
 /** The number of characters that always fit into the server's default `max_sort_length`. A sort may ignore the rest. */
 export const sortedLengthMax = 255
 
-/** Drops the microseconds that the column cannot store, so that a search for a date finds the row to which the date was written. */
+/** Drops the microseconds that the column cannot store, so that a search for a date finds the row that was written with it. */
 function cutToScale({ scale }: Column, date: Date): Date {
   const microseconds = microsecondsOf(date)
   if (microseconds === 0) return date
@@ -138,17 +131,16 @@ function cutToScale({ scale }: Column, date: Date): Date {
   return withMicroseconds(new Date(date), `.${fraction.slice(0, scale ?? 0)}`)
 }
 
-/** Returns true if a literal has more decimal places than its column. MySQL may round such a key, and match the row of a different key. */
+/** MySQL may round a key with more decimal places than its column, and match the row of a different key. */
 export const exceedsScale = ({ scale }: Column, text: string): boolean => (/\.(\d*[1-9])/.exec(text)?.[1]?.length ?? 0) > (scale ?? 0)
 
-/** Converts numbers, booleans and dates to strings. Returns other values unchanged. */
 function textOf(value: SqlValue, name: string): SqlValue {
   if (typeof value === 'number') return numberText(value)
   if (typeof value === 'bigint' || typeof value === 'boolean') return String(BigInt(value))
   return isDate(value) ? `${dateText(value, name).replace(' ', 'T')}Z` : value
 }
 
-/** Formats a number canonically, so that equal numbers produce the same string. */
+/** Equal numbers produce the same string. */
 function normalizeNumber({ name, kind }: Column, value: SqlValue, quote: Quote): string {
   if (typeof value === 'string') {
     const [, sign, integerPart, fraction = ''] = /^(-?)(\d+)(?:\.(\d+))?$/.exec(checkText(value, name).trim()) ?? []
@@ -169,15 +161,12 @@ function normalizeNumber({ name, kind }: Column, value: SqlValue, quote: Quote):
 const tooLargePattern = new RegExp(`^-?\\d{${digitsMax + 1}}`)
 const isTooLarge = (number: string): boolean => number.length > digitsMax && tooLargePattern.test(number)
 
-/**
- * Casts an SQL expression to the column's type and collation, so that its values compare with each other and with the
- * column by the column's rules.
- */
+/** Casts an expression to the column's type and collation, so that its values compare by the column's rules. */
 export function inColumnCollation({ kind, type, charset, collation }: Column, expression: string): string {
   if (charset !== null && collation !== null && kind === 'text') return `convert(${expression} using ${charset}) collate ${collation}`
   if (kind === 'moment') return `cast(${expression} as datetime(6))`
   if (type === 'time') return `cast(${expression} as time(6))`
-  // Some text-like types, such as JSON in MySQL or UUID in MariaDB, exist on only one of the two servers and have no character set.
+  // Some text-like types, such as MySQL's JSON or MariaDB's UUID, exist on only one server and have no character set.
   return kind === 'text' || kind === 'uuid' ? `cast(${expression} as ${type})` : expression
 }
 
@@ -192,8 +181,8 @@ export function asStored({ kind, type, scale }: Column, value: string): string {
 export const asciiCompatibleCharset = /^(ascii|latin1|utf8(mb[34])?)$/
 
 /**
- * Returns a key as an SQL constant to compare with its column, with a conversion where one is needed. The server
- * usually converts a constant implicitly, but not in a list of row constructors, and never to JSON.
+ * Adds a conversion where one is needed. The server usually converts a constant implicitly, but not in a list of row
+ * constructors, and never to JSON.
  */
 export function keyConstant(column: Column, key: string): string {
   const { kind, type, charset } = column
@@ -204,14 +193,11 @@ export function keyConstant(column: Column, key: string): string {
 }
 
 export const binaryCollation = /^(ascii|latin1|utf8(mb[34])?)_(0900_|nopad_)?bin$/
-/** Matches the language-neutral collations, in which two different ASCII characters are equal only if they differ in letter case. */
+/** In these language-neutral collations, two different ASCII characters are equal only if they differ in case. */
 export const caseOnlyCollation =
   /^((ascii|utf8(mb[34])?)_(general|unicode|unicode_520|0900|uca1400)|latin1_(general|swedish))(_nopad)?(_a[is])?_c[is]$/
 
-/**
- * Normalizes a key so that keys which the column may treat as equal produce the same string. Returns null if only the
- * server can compare the key.
- */
+/** Keys that the column may treat as equal produce the same string. Returns null if only the server can compare the key. */
 function foldKey({ kind, collation }: Column, key: string): string | null {
   if (key === 'null') return key
   switch (kind) {
@@ -236,15 +222,12 @@ function foldKey({ kind, collation }: Column, key: string): string | null {
 }
 
 /**
- * Returns true if a row key is a date or time that the server may be unable to parse. MariaDB would silently ignore
- * such a value as a literal in a WHERE clause, but reports an error if the value is in a derived table.
+ * The server may be unable to parse such a date or time. MariaDB would silently ignore it as a literal in a WHERE
+ * clause, but reports an error if it is in a derived table.
  */
 export const isNonstandardDatetime = (column: Column, key: string): boolean => column.kind === 'moment' && foldKey(column, key) === null
 
-/**
- * Returns true if the server is certain to treat all these keys as different when it compares them in these columns.
- * Each key has one literal per column.
- */
+/** Returns true if the server is certain to treat all these keys as different. Each key has one literal per column. */
 export function areDistinct(columns: readonly Column[], keys: readonly (readonly string[])[]): boolean {
   if (keys.length < 2 || columns.every(({ kind }) => kind === 'exact' || kind === 'bytes')) return true
   const seen = new Set<string>()
@@ -256,5 +239,5 @@ export function areDistinct(columns: readonly Column[], keys: readonly (readonly
   return seen.size === keys.length
 }
 
-/** Returns true for a FLOAT column without declared decimal places. The server prints such values with only six digits. */
+/** The server prints a FLOAT without declared decimal places with only six digits. */
 export const isLossyFloat = (column: Column | undefined): boolean => column?.kind === 'float' && column.scale === null

@@ -44,14 +44,11 @@ import { variablesOf } from './session-variables.ts'
 import { refuseEarlierVariables } from './user-variables.ts'
 import type { Quote } from './values.ts'
 
-/** The maximum number of rows, or of values in an IN list, per statement. MariaDB rewrites a list of more than 1,000 values into a join. */
+/** Also limits an IN list, because MariaDB rewrites a list of more than 1,000 values into a join. */
 const rowsPerStatementMax = 900
-/** The maximum size of the rows in one statement, in characters. The server's packet limit may lower it. */
+/** The server's packet limit may lower this size. */
 const statementCharactersMax = 4 * 1024 ** 2
-/**
- * The bytes of the server's maximum packet that are reserved for the statement's text other than the rows. The rest is
- * divided by three, because a character may take three bytes.
- */
+/** The part of a packet for the text around the rows. The rest is divided by three, because a character may take three bytes. */
 const headBytesMax = 64 * 1024
 
 export interface DatabaseMethodsOptions extends MetadataCheckOptions {
@@ -66,7 +63,7 @@ export interface DatabaseMethodsOptions extends MetadataCheckOptions {
   readonly earlierVariables?: Set<string> | undefined
 }
 
-/** The alias of an extra column that is selected to detect duplicate rows. It is removed before the rows are returned. */
+/** An extra column that detects duplicate rows. It is removed before the rows are returned. */
 const storedKeyColumn = 'headrace_key'
 
 const needsResponse = new Error('The call needs a response from the server.')
@@ -84,10 +81,7 @@ export class DatabaseMethods {
     this.#metadataCheck = new MetadataCheck(options)
   }
 
-  /**
-   * Runs a database method. Returns the rows for a read, and the number of changed rows for a write. Calls share user
-   * variables if they have the same `scope`.
-   */
+  /** Returns the rows of a read, or the count of a write. Calls share user variables if they have the same `scope`. */
   async run(call: MethodCall, connection: Connection, options: SendOptions, scope: object = this): Promise<Row[] | number> {
     const result = await this.#runInScope(call, connection, options, scope)
     await variablesOf(connection).confirmRead(connection, options)
@@ -136,10 +130,7 @@ export class DatabaseMethods {
     }
   }
 
-  /**
-   * Makes the next statement on each table verify the table's definition again. Call it when the transaction may have
-   * released its table locks, because other sessions may then alter the tables.
-   */
+  /** Call this when the transaction may have released its table locks, because other sessions may then alter the tables. */
   invalidateChecks(): void {
     this.#metadataCheck.invalidate()
   }
@@ -188,7 +179,6 @@ export class DatabaseMethods {
   }
 }
 
-/** Executes a single call of a database method. */
 class MethodExecution implements StatementSender {
   readonly #options: DatabaseMethodsOptions
   readonly #metadataCheck: MetadataCheck
@@ -261,7 +251,6 @@ class MethodExecution implements StatementSender {
     if (!(await locksRowsOf(name, query, this.#options.quote))) throw unlockedViewError(name, this.name)
   }
 
-  /** Returns the rows whose `keyColumns` match one of the keys. */
   async select(
     name: string,
     keyColumns: readonly string[],
@@ -279,8 +268,7 @@ class MethodExecution implements StatementSender {
     // The same row can match two of the IN lists, if the lists contain different keys that the server treats as equal.
     const mayRepeat = lists.length > 1 && !areDistinct(columns, literals)
     const floats = lossyFloatsOf(table, options.columns)
-    // Select each FLOAT again as a double under the same name. If two result columns have the same name, the row object gets the
-    // later value.
+    // Select each FLOAT again as a double under the same name. The row object gets the later value.
     const doubles = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`).join('')
     const storedKey = mayRepeat ? `, ${storedKeyText(columns)} as ${storedKeyColumn}` : ''
     const rows: Row[] = []
@@ -394,7 +382,7 @@ class MethodExecution implements StatementSender {
     return { quote, sender: this, wanted: new Map(columns.map((each) => [each, catalog.columnOf(table, each)])) }
   }
 
-  /** Implements `updateMany` and `addMany`. Returns the total number of matches, so a table row that two input rows match counts twice. */
+  /** Implements `updateMany` and `addMany`. A table row that two input rows match counts twice. */
   async change(mode: 'set' | 'add', name: string, keyColumns: readonly string[], inputRows: readonly Row[]): Promise<number> {
     const { catalog, mariadb } = this.#options
     const others = nonKeyColumns(keyColumns, Object.keys(inputRows[0] ?? {}), this.#options.name)
@@ -413,10 +401,7 @@ class MethodExecution implements StatementSender {
     return update(this, table, { target, names, mariadb, key, changed }, rows)
   }
 
-  /**
-   * Loads the table's metadata and formats the rows as SQL literals. All rows have the same columns, and the
-   * `keyColumns` that identify a row come first.
-   */
+  /** All rows have the same columns, and the `keyColumns` come first. */
   async #toLiteralRows(
     name: string,
     rows: readonly Row[],
@@ -434,13 +419,12 @@ class MethodExecution implements StatementSender {
     return { table, target, names: quotedNames, rows: rows.map(literalsOf) }
   }
 
-  /** Formats keys as SQL literals. Removes duplicates, and keys that contain null, because null matches nothing. */
+  /** Removes duplicates, and keys that contain null, because null matches nothing. */
   #keyLiterals(columns: readonly Column[], keys: readonly (readonly SqlValue[])[]): Literals[] {
     const distinct = new Map<string, Literals>()
     for (const key of keys) {
       const literals = columns.map((column, position) => keyLiteral(column, key[position], this.#options.quote))
-      // Include a key value even if the column's cached type cannot hold it. The column may have been altered since its type was
-      // cached, and only running a statement detects that.
+      // Include a key even if the cached type cannot hold it. Only running a statement detects that the column was altered.
       if (!key.includes(null)) distinct.set(literals.join(), literals)
     }
     return [...distinct.values()]
@@ -480,7 +464,6 @@ class MethodExecution implements StatementSender {
   }
 }
 
-/** Formats each key as an element of an IN list. */
 function constantsOf(columns: readonly Column[], keys: readonly Literals[]): string[] {
   // Leave out null keys if possible, because MySQL matches no TIME value in a list that contains a null.
   const possible = keys.filter((key) => !key.includes('null'))
@@ -490,10 +473,7 @@ function constantsOf(columns: readonly Column[], keys: readonly Literals[]): str
   })
 }
 
-/**
- * Removes the generated columns from the rows, except for the columns in `kept`. A row that was read contains them, and
- * the server would refuse to write that row back.
- */
+/** A row that was read contains its generated columns, and the server would refuse to write it back. Those in `kept` remain. */
 function withoutGenerated(input: LiteralRows, kept: readonly string[]): LiteralRows {
   const removed = new Set<number>()
   for (const { name, isGenerated } of input.table.columns.values()) if (isGenerated) removed.add(columnIndexOf(input, name))

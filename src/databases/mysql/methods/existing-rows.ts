@@ -6,7 +6,7 @@ import { asStored, type Column } from './columns.ts'
 import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
 import { type KeyedTable, type Literals, lookupStatement } from './updates.ts'
 
-/** Returns an SQL expression that encodes the stored values of a key as a string. Different values produce different strings. */
+/** Encodes the stored values of a key as a string in SQL. Different values produce different strings. */
 export const storedKeyText = (key: readonly Column[], from = ''): string =>
   `concat_ws(',', ${key.map(({ name, kind }) => `hex(cast(${from}${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`).join(', ')})`
 

@@ -49,10 +49,7 @@ export async function restoreFloatPrecision(rows: Row[], connection: Connection,
   }
 }
 
-/**
- * Returns the requested FLOAT columns that the server prints with only six digits. They must be selected as doubles,
- * which the server prints in full.
- */
+/** Returns the requested columns that must be selected as doubles. */
 export function lossyFloatsOf({ columns, floatColumns }: TableMetadata, wanted: readonly string[] | undefined): readonly string[] {
   return wanted === undefined ? floatColumns : wanted.filter((name) => isLossyFloat(columns.get(name.toLowerCase())))
 }

@@ -19,8 +19,8 @@ import { columnIndexOf, type LiteralRows, type StatementSender, subsetOf } from 
 import type { Literals } from './updates.ts'
 
 /**
- * Used to make a statement fail on purpose, because an SQL expression cannot raise an error directly. Adding 1 to this
- * number is out of range in every SQL mode, and the error message quotes the number.
+ * An SQL expression cannot raise an error directly. But adding 1 to this number is out of range in every SQL mode, and
+ * the error message quotes the number.
  */
 const uint64Max = '18446744073709551615'
 const outOfRangeErrno = 1690
@@ -32,7 +32,7 @@ export const valuesOf = (rows: readonly Literals[]): string => rows.map((row) =>
 const noopAssignment = (expression: string, { target, names }: LiteralRows): string =>
   `${names[0]} = if(${expression}, ${target}.${names[0]}, ${target}.${names[0]})`
 
-/** Returns an assignment that changes nothing, but fails the statement if `condition` is true for a row that has a duplicate key. */
+/** Changes nothing, but fails the statement if `condition` is true for a row that has a duplicate key. */
 export const guardAssignment = (condition: string, input: LiteralRows): string => noopAssignment(`${uint64Max} + (${condition}) > 0`, input)
 
 export const isGuardFailure = (error: unknown): boolean =>
@@ -41,7 +41,7 @@ export const isGuardFailure = (error: unknown): boolean =>
 /** Returns true if an update that changes nothing is allowed on the table, and is certain to have no effect. */
 export const allowsNoopUpdate = (table: TableMetadata): boolean => table.observesUpdates === false && !table.hasOverlapKey
 
-/** Inserts the rows. `updates` are the assignments to apply if a row already exists. Without them, a duplicate key is an error. */
+/** `updates` are the assignments for a row that already exists. Without them, a duplicate key is an error. */
 export async function insert(sender: StatementSender, input: LiteralRows, updates: readonly string[] = []): Promise<number> {
   const head = insertHead(input)
   const tail = updates.length === 0 ? '' : ` on duplicate key update ${updates.join(', ')}`
@@ -51,27 +51,20 @@ export async function insert(sender: StatementSender, input: LiteralRows, update
   return changed
 }
 
-/**
- * Inserts the rows, skips those whose key already exists, and returns the number of inserted rows. Other errors are not
- * ignored. `guards` are extra assignments from `guardAssignment`, for a table that `allowsNoopUpdate`.
- */
+/** Returns the number of inserted rows. `guards` come from `guardAssignment`, for a table that `allowsNoopUpdate`. */
 export async function insertIgnoringDuplicates(
   sender: StatementSender,
   input: LiteralRows,
   guards: readonly string[] = [],
 ): Promise<number> {
   if (!allowsNoopUpdate(input.table)) return (await insertMissing(sender, input, false)).size
-  // The affected-row count does not distinguish a skipped duplicate from an insert if the connection counts matched rows
-  // (CLIENT_FOUND_ROWS), so the duplicates are counted in a session variable.
+  // With CLIENT_FOUND_ROWS, a skipped duplicate counts like an insert. So the duplicates are counted in a variable.
   const updates = [...guards, noopAssignment('(@headrace_kept := @headrace_kept + 1) > 0', input)].join(', ')
   const calls = sender.chunks(input.rows).map((chunk) => [`${insertHead(input)} ${valuesOf(chunk)} on duplicate key update ${updates}`])
   return input.rows.length - Number((await sendNoopUpdates(sender, input, '0', calls)).kept)
 }
 
-/**
- * Inserts each row with a separate statement, for which the server reports the row's AUTO_INCREMENT value. Returns the
- * result of each statement, or null for a row that was skipped as a duplicate.
- */
+/** One statement per row makes the server report each AUTO_INCREMENT value. The result is null for a skipped duplicate. */
 export async function insertEach(sender: StatementSender, input: LiteralRows, ignoresDuplicates: boolean): Promise<(Result | null)[]> {
   if (ignoresDuplicates && !allowsNoopUpdate(input.table)) {
     const inserted = await insertMissing(sender, input, true)
@@ -115,10 +108,7 @@ async function sendNoopUpdates(
   return { results: results.slice(1, -1), kept: String(row?.['kept'] ?? 0) }
 }
 
-/**
- * Inserts the rows whose keys do not exist, without updating any row. Returns the result of each inserted row's
- * statement, by the row's index. If `isSeparate` is true, each row has its own statement.
- */
+/** Updates no row. Returns the result of each inserted row's statement, by index. With `isSeparate`, each row has its own. */
 async function insertMissing(sender: StatementSender, input: LiteralRows, isSeparate: boolean): Promise<Map<number, Result>> {
   const { table } = input
   const head = insertHead(input)

@@ -32,7 +32,7 @@ const sequencesByScope = new WeakMap<object, Set<string>>()
 /** Call this after a failure that the scope survives, because the statement may have taken no number. */
 export const forgetNumbers = (scope: object): boolean => sequencesByScope.delete(scope)
 
-/** Returns true if the call at this index is certain to run: it begins a value of an inserted row, or an item of a SELECT without a table. */
+/** A call is certain to run if it begins a value of an inserted row, or an item of a SELECT without a table. */
 function isAlwaysRun(words: string, index: number): boolean {
   const unquoted = (text: string): string => text.replace(/`[^`]*`/g, 'name')
   const before = unquoted(words.slice(0, index))

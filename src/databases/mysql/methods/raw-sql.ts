@@ -22,32 +22,29 @@ export interface Statement {
   readonly words: string
   /** True if the statement only reads: it takes no locks that block other sessions, and calls no function that might write. */
   readonly isPlainRead: boolean
-  /** Returns true if the statement is safe to run twice, because it is a plain read or a locking read. */
+  /** True for a plain read or a locking read, which is safe to run twice. */
   isRepeatable(): boolean
   /** The table that the statement changes, as far as its first words show. Null if no table is recognised. */
   readonly changedTable: string | null
 }
 
 const lockingClause = /\b(?:for\s+(?:update|share)|lock\s+in\s+share\s+mode)(?:\s+nowait)?[\s;]*$/i
-/** Matches a character set introducer such as `_binary` before a value. A literal can have only one introducer. */
+/** Matches a character set introducer such as `_binary`. A literal can have only one. */
 const introducer = /\b_\w+\s*$/
 
 const columnIn = /(?:\b(?:where|on|and|or)\s|\()\s*[\w$.`]+\s+in\s*\(\s*$/i
 const endOfCondition = /^\s*\)\s*(?:$|[);]|(?:and|or|group|order|limit|for|lock|returning)\b)/i
 
 /**
- * Defines how an empty IN list is written. With an empty subquery, MariaDB may read and lock every row.
- * `id in (null) and (false)` reads no rows, but is valid only where an AND may follow.
+ * If an empty IN list is written as an empty subquery, MariaDB may read and lock every row. `id in (null) and (false)`
+ * reads no rows, but is valid only where an AND may follow.
  */
 const listExpansion: ListExpansionOptions = {
   empty: (before, after) =>
     columnIn.test(before) && endOfCondition.test(after) ? 'null) and (false' : 'select null from dual where false',
 }
 
-/**
- * Validates the single statement of a tagged template, and builds its text. The statement is interpreted according to
- * `sqlMode`, the SQL mode that the session had before Headrace overrode it.
- */
+/** Validates a template and builds its text. `sqlMode` is the SQL mode that the session had before Headrace overrode it. */
 export function statementOf(
   templateParts: readonly string[],
   parameters: readonly SqlParameter[],
@@ -80,9 +77,8 @@ export function statementOf(
 }
 
 /**
- * Scans the parts of a template. `words` is the statement without comments and string contents, for classifying it.
- * `parts` is the text rewritten for a session in which a backslash is an escape character. Throws if a value is inside
- * quotes or a comment, if there is a second statement, or if there is an executable comment.
+ * The returned `parts` are the text rewritten for a session in which a backslash is an escape character. Throws if a
+ * value is inside quotes or a comment, if there is a second statement, or if there is an executable comment.
  */
 function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<string>): { words: string; parts: string[] } {
   const nameQuotes = sqlMode.has('ANSI_QUOTES') ? '`"' : '`'
@@ -139,10 +135,7 @@ function scan(parts: readonly string[], database: string, sqlMode: ReadonlySet<s
   return { words, parts: rewrittenParts }
 }
 
-/**
- * If `text` starts with a quoted string, a quoted name or a comment, returns its length and whether it is unterminated.
- * Otherwise returns null.
- */
+/** Returns the length of the quoted string, quoted name or comment that starts `text`, and whether it is unterminated. */
 function quotedOrComment(text: string, escapes: boolean): { readonly length: number; readonly open: boolean } | null {
   const quote = text[0]
   if (quote === "'" || quote === '"' || quote === '`') {
@@ -166,10 +159,7 @@ function quotedOrComment(text: string, escapes: boolean): { readonly length: num
   return null
 }
 
-/**
- * The MySQL keywords and built-in functions that may precede a parenthesis and never write. Any other name may be a
- * user-defined function that writes.
- */
+/** These keywords and built-in functions never write. Any other name before a parenthesis may be a function that does. */
 const builtInCalls = functionCallPattern(
   `some case join limit offset except intersect partition like regexp between is interval if ifnull ceiling mod truncate sign sqrt power pow
   concat_ws trim ltrim rtrim left right char_length substr replace lpad rpad instr locate reverse repeat hex unhex md5 sha1 sha2
@@ -179,10 +169,7 @@ const builtInCalls = functionCallPattern(
   version database schema connection_id`,
 )
 
-/**
- * Returns true if the statement only reads. Extends the shared `isPlainRead` check with the syntax that is specific to
- * MySQL and MariaDB.
- */
+/** Extends the shared `isPlainRead` with the syntax of MySQL and MariaDB. */
 function onlyReads(words: string): boolean {
   if (/\block\s+in\b|:=/i.test(words)) return false
   return isPlainRead([

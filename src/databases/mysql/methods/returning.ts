@@ -31,10 +31,7 @@ export interface ReturningContext {
   readonly wanted: ReadonlyMap<string, Column>
 }
 
-/**
- * Inserts the rows and returns the requested columns. `positions` contains each row's position, starting at 1, in the
- * list of rows that the caller passed to the database method.
- */
+/** `positions` contains each row's position in the caller's list, starting at 1. */
 export async function insertReturning(
   context: ReturningContext,
   original: LiteralRows,
@@ -43,8 +40,8 @@ export async function insertReturning(
 ): Promise<Row[]> {
   if (context.sender.mariadb && !ignoresDuplicates) return insertOnMariadb(context, original, positions)
   const { table } = original
-  // If duplicates are ignored, prefer to read the inserted rows back by their AUTO_INCREMENT id. Such rows are inserted one by
-  // one anyway, and the id stays valid even if a trigger changes the row's key.
+  // If duplicates are ignored, prefer the AUTO_INCREMENT id. Such rows are inserted one by one anyway, and the id stays
+  // valid even if a trigger changes the row's key.
   const providedKey = ignoresDuplicates && table.autoIncrement !== null ? null : providedUniqueKey(original)
   const autoIncrement = providedKey === null ? table.autoIncrement : null
   const input = providedKey === null && autoIncrement === null ? await withDefaultKey(context, original) : original
@@ -64,7 +61,7 @@ export async function insertReturning(
   return readByKey(context, { ...keyed, rows: keyed.rows.filter(isNew) }, key, positions.filter(isNew))
 }
 
-/** Reads back the stored rows that match the input rows on the `key` columns. Throws 'sql-failed' if an input row has no match. */
+/** Throws 'sql-failed' if an input row has no match. */
 export async function readByKey(
   context: ReturningContext,
   input: LiteralRows,
@@ -99,10 +96,7 @@ async function insertOnMariadb(context: ReturningContext, input: LiteralRows, po
   return rows.map((row, at) => ({ ...row, [positionsColumn]: positions[at] as number }))
 }
 
-/**
- * Formats an AUTO_INCREMENT id according to its column's signedness. The protocol sends the id as 64 bits, and does not
- * say whether it is signed.
- */
+/** The protocol sends the id as 64 bits, and does not say whether it is signed. The column decides that. */
 function literalOfId({ columns }: TableMetadata, autoIncrement: string, id: bigint | null): string {
   return String(columns.get(autoIncrement)?.isUnsigned ? BigInt.asUintN(64, id ?? 0n) : BigInt.asIntN(64, id ?? 0n))
 }

@@ -222,8 +222,8 @@ export class SessionVariables {
   }
 
   /**
-   * Resets the variables if needed, and then checks the session. Returns false if it is spoiled. The statements in `then`
-   * run afterwards in any case, in the same round trip.
+   * Resets the variables if needed. Returns false if the session is spoiled. The statements in `then` run afterwards in
+   * any case, in the same round trip.
    */
   async check(connection: Connection, options: RunOptions, then: readonly string[] = [], endsScope = true): Promise<boolean> {
     const run = (statements: readonly string[]): Promise<Result[]> =>

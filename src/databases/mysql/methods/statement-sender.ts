@@ -3,7 +3,6 @@ import type { Result } from '../../../connections/mysql/results.ts'
 import { quoted, type TableMetadata } from '../catalog/table-metadata.ts'
 import type { Literals } from './updates.ts'
 
-/** The rows to write to a table, with each value formatted as an SQL literal. */
 export interface LiteralRows {
   readonly table: TableMetadata
   /** The name of the table, quoted. */
@@ -15,7 +14,6 @@ export interface LiteralRows {
 
 /** Sends the statements of one database method call on its connection. */
 export interface StatementSender {
-  /** The name of the database, for error messages. */
   readonly name: string
   readonly mariadb: boolean
   /** True if the optimizer trace may record the statements. */
@@ -28,11 +26,9 @@ export interface StatementSender {
   refuseAltered(table: TableMetadata): never
 }
 
-/** Returns the index of a column in the rows, or -1 if the rows do not have the column. */
 export const columnIndexOf = ({ names }: LiteralRows, name: string): number =>
   names.findIndex((each) => each.toLowerCase() === quoted(name.toLowerCase()))
 
-/** Returns the input with only the rows at `indexes`. */
 export const subsetOf = (input: LiteralRows, indexes: readonly number[]): LiteralRows => ({
   ...input,
   rows: indexes.map((at) => input.rows[at] as Literals),

@@ -18,10 +18,10 @@ import type { StatementSender } from './statement-sender.ts'
 import { type Change, changeShape, changeStatements, type Literals } from './updates.ts'
 import { scaleMax } from './values.ts'
 
-/** The maximum number of steps in one round trip. All statements of a round trip share one timeout. */
+/** All statements of a round trip share one timeout. */
 const stepsPerCallMax = 100
 
-/** Applies the rows. Returns the total number of matches, so a table row that two input rows match counts twice. */
+/** Returns the number of matches. A table row that two input rows match counts twice. */
 export async function update(sender: StatementSender, table: TableMetadata, change: Change, rows: readonly Literals[]): Promise<number> {
   let found = 0
   for (const chunk of sender.chunks(rows)) {
@@ -56,7 +56,7 @@ async function stepsOf(sender: StatementSender, table: TableMetadata, change: Ch
   return bounded === null ? splitAtRepeats(rows, ids) : splitAtExtremes(rows, ids, bounded)
 }
 
-/** Returns the changed columns whose lowest and highest values the server must see, or null if it must see every version of a row. */
+/** Returns the columns whose lowest and highest values the server must see, or null if it must see every version. */
 function boundedColumnsOf(table: TableMetadata, { key, changed }: Change, rows: readonly Literals[]): BoundedColumn[] | null {
   if (table.observesUpdates === true) return null
   const names = changed.map(({ column }) => column.name.toLowerCase())
@@ -137,16 +137,14 @@ function unitsOf(literal: string): bigint {
 }
 
 /**
- * Returns the number of input rows that matched a table row in an update, including input rows that repeat a key.
- * `count` comes from a query that runs after the update. That query sees the rows that the update `matched`, and also
- * any rows that other sessions have inserted since. Throws 'sql-conflict' if there are such new rows.
+ * Counts the input rows that matched, including those that repeat a key. `count` comes from a query after the update,
+ * which also sees rows that other sessions have inserted since. Throws 'sql-conflict' if there are such rows.
  */
 function countMatches({ name }: StatementSender, table: TableMetadata, matched: number, count: Row | undefined): number {
   const repeatCount = Number(count?.['again'] ?? 0)
   if (repeatCount === 0) return matched
   const reached = Number(count?.['reached'])
-  // For a view, the UPDATE and the count query may report different numbers of rows, because several rows of the view can map
-  // to one matched table row.
+  // For a view, the two numbers may differ, because several of its rows can map to one table row.
   if (reached === matched || table.engine === null) return reached + repeatCount
   throw new HeadraceError(
     'sql-conflict',

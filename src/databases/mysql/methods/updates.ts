@@ -24,13 +24,13 @@ export interface KeyedTable {
 }
 
 export interface Change extends KeyedTable {
-  /** The columns that follow the key, each with whether its value is added to the stored value or replaces it. */
+  /** The columns that follow the key. */
   readonly changed: readonly { readonly column: Column; readonly isAdded: boolean }[]
 }
 
 /**
- * Returns the UPDATE statement. If keys may repeat among the input rows, also returns a `count` query. That query's
- * `reached` column is the number of matched table rows, and its `again` column is the number of repeated matches.
+ * If keys may repeat, also returns a `count` query. Its `reached` column is the number of matched table rows, and its
+ * `again` column is the number of repeated matches.
  */
 export function changeStatements(change: Change, rows: readonly Literals[]): [update: string] | [update: string, count: string] {
   const { changed, target, key, names } = change
@@ -50,17 +50,14 @@ export function changeStatements(change: Change, rows: readonly Literals[]): [up
   return [distinct ? update(change, [...last.values()]) : updateFrom(change, lastRowsByKey(change, [...last.values()])), count]
 }
 
-/**
- * Returns a query that selects the `wanted` columns of the table row that each of `rows` matches. The input rows are
- * available under the alias `headrace_given`.
- */
+/** Selects `wanted` from the table row that each of `rows` matches. The input rows have the alias `headrace_given`. */
 export const lookupStatement = (table: KeyedTable, rows: readonly Literals[], wanted: string): string =>
   `select ${wanted} from (${derivedTable(table, table.names, rows)}) as headrace_given straight_join ${table.target} on ${joinCondition(table)}`
 
 /** Returns the UPDATE statement with placeholders instead of values, for error messages. */
 export const changeShape = (change: Change): string => `update ${change.target} set ${assignments(change, () => '?')}`
 
-/** Returns the UPDATE statement for rows whose keys are distinct. */
+/** The keys of the rows must be distinct. */
 function update(change: Change, rows: readonly Literals[]): string {
   const { target, key, names } = change
   const [row] = rows
@@ -91,10 +88,7 @@ function joinCondition(change: KeyedTable): string {
     .join(' and ')
 }
 
-/**
- * Returns a SELECT that produces the given rows. On MySQL it is a UNION ALL, because no VALUES syntax works on both old
- * and new versions.
- */
+/** On MySQL this is a UNION ALL, because no VALUES syntax works on both old and new versions. */
 function derivedTable({ mariadb }: KeyedTable, names: readonly string[], [first = [], ...others]: readonly Literals[]): string {
   const head = `select ${first.map((value, index) => `${value} as ${names[index]}`).join(', ')}`
   if (others.length === 0) return head
@@ -107,7 +101,6 @@ function numberedRows(change: Change, rows: readonly Literals[]): string {
   return derivedTable(change, [...change.names, 'headrace_place'], withPositions)
 }
 
-/** Returns a query that groups the result of the `rows` query by key, and adds the `aggregates` columns. */
 function groupByKey(change: Change, aggregates: readonly string[], rows: string): string {
   const keys = keysOf(change, 'each_row').map((key, index) => `${key} as ${change.names[index]}`)
   return `select ${[...keys, ...aggregates].join(', ')} from (${rows}) as each_row group by ${keys.map((_, index) => index + 1).join(', ')}`

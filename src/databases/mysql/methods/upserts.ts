@@ -31,7 +31,7 @@ export type Upsert = Pick<Change, 'key' | 'changed'>
 /** The errors with which the server refuses a value: out of range, SIGNAL in a trigger, and a CHECK on MySQL and on MariaDB. */
 const refusedValueErrnos = new Set([1264, 1690, errno.signalled, 3819, 4025])
 
-/** Inserts the rows, or updates them if their key exists. Returns the number of rows that were inserted or updated. */
+/** Returns the number of rows that were inserted or updated. */
 export async function upsert(sender: StatementSender, input: LiteralRows, plan: Upsert): Promise<number> {
   const { table, target } = input
   const { key, changed } = plan
@@ -74,7 +74,7 @@ async function bisect(rows: readonly Literals[], write: (rows: readonly Literals
   return count
 }
 
-/** Returns true if an update can affect the write of another row, for example through a trigger or by freeing a unique value. */
+/** An update can affect the write of another row, for example through a trigger or by freeing a unique value. */
 const dependsOnOrder = ({ table }: LiteralRows, { changed }: Upsert): boolean =>
   (table.observesUpdates === true && changed.length > 0) ||
   table.constraints.some(({ columns, isRange }) => !isRange && changed.some(({ column }) => columns.includes(column.name.toLowerCase())))

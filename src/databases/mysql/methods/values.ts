@@ -14,7 +14,7 @@ import { valueRefusedError } from '../../../std/errors/value-refused.ts'
 /** The client library's function that escapes a string and puts it in quotes. */
 export type Quote = (text: string) => string
 
-/** Formats a value as a literal that is valid wherever an expression is. Throws for a value that the server would not store faithfully. */
+/** The literal is valid wherever an expression is. Throws for a value that the server would not store faithfully. */
 export function literal(value: SqlValue | undefined, where: string, quote: Quote): string {
   switch (typeof value) {
     case 'string':
@@ -37,13 +37,13 @@ export function literal(value: SqlValue | undefined, where: string, quote: Quote
 const bitBytesMax = 8
 
 /**
- * Formats bytes as a plain hex literal. Next to a number, the server may interpret such a literal as a number. In a
- * UNION, MariaDB silently truncates it to its length modulo 65,536.
+ * Next to a number, the server may interpret a plain hex literal as a number. In a UNION, MariaDB silently truncates it
+ * to its length modulo 65,536.
  */
 export const hexLiteral = (bytes: Uint8Array): string =>
   `x'${Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('hex')}'`
 
-/** Formats bytes of any length as a literal that the server always treats as a binary string. */
+/** The server always treats this literal as a binary string, whatever its length. */
 export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral(bytes)}`
 
 export function checkText(text: string, where: string): string {
@@ -52,20 +52,17 @@ export function checkText(text: string, where: string): string {
   return text
 }
 
-/** Formats a date for a DATETIME column. The result is in UTC, which is the session's time zone. */
+/** The result is in UTC, which is the session's time zone. */
 export function dateText(date: Date, where: string): string {
   if (Number.isNaN(date.getTime())) throw valueRefusedError(date, where)
   return preciseIsoText(date).slice(0, -1).replace('T', ' ')
 }
 
-/** The limits of the server's DECIMAL type: the total number of digits, and the number of digits after the decimal point. */
+/** The limits of the server's DECIMAL type. */
 export const digitsMax = 65
 export const scaleMax = 30
 
-/**
- * Formats a number as an exact literal if it fits the server's DECIMAL type. Otherwise uses exponent notation, which
- * the server reads as a double.
- */
+/** A number that does not fit the DECIMAL type gets exponent notation, which the server reads as a double. */
 function numberLiteral(value: number, where: string): string {
   if (!Number.isFinite(value)) throw valueRefusedError(value, where)
   return Math.abs(value) < 1e65 ? numberText(value) : String(value)

@@ -12,6 +12,8 @@
  *   the original.
  *
  * An account sees only the tables on which it has a privilege.
+ *
+ * A `location` of null means the user's database.
  */
 import { sqlLiteral } from '../../../connections/migration-steps.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -19,7 +21,6 @@ import { isOwnSchemaName } from '../../../std/text/sql-names.ts'
 
 export type QueryFunction = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
-/** Throws 'option-invalid' unless `name` is a valid database name. */
 export function checkDatabaseName(what: string, name: unknown): asserts name is string {
   if (isOwnSchemaName(name) && name.length <= 64) return
   throw new HeadraceError('option-invalid', `${what} must name a database: up to 64 letters, digits, underscores, hyphens and spaces.`)
@@ -27,24 +28,19 @@ export function checkDatabaseName(what: string, name: unknown): asserts name is 
 
 export const quoted = (name: string): string => `\`${name.replaceAll('`', '``')}\``
 
-/** Qualifies a table name with its database. Throughout this file, a `location` of null means the user's database. */
 export const qualifyTable = (location: string | null, table: string): string => (location === null ? table : `${quoted(location)}.${table}`)
 
-/** Returns an SQL expression for the name of the database at `location`. */
 export const databaseNameSql = (location: string | null): string => (location === null ? 'database()' : sqlLiteral(location))
 
 const noteStart = 'headrace: in '
 const noteMiddle = ' for the database '
 const notePrefix = (locations: readonly string[]): string => noteStart + locations.map(quoted).join(' or ') + noteMiddle
 
-/**
- * Returns an SQL expression that builds `statement` with a table comment appended. The comment names the user's
- * database that the table serves. It is valid only while the table is in one of the databases listed in `locations`.
- */
+/** Returns an SQL expression that builds `statement` with a location note, which is valid in each of `locations`. */
 export const withNote = (statement: string, locations: readonly string[]): string =>
   `concat(${sqlLiteral(`${statement} comment = `)}, quote(concat(${sqlLiteral(notePrefix(locations))}, database())))`
 
-/** Normalizes a database name in SQL, so that names compare as the server compares database names, regardless of collations. */
+/** Makes names compare as the server compares database names, regardless of collations. */
 const comparable = (name: string): string => `if(@@lower_case_table_names, cast(lower(${name}) as binary), cast(${name} as binary))`
 const sameNameSql = (a: string, b: string): string => `(${comparable(a)} = ${comparable(b)})`
 
@@ -56,10 +52,7 @@ const isOursSql = sameNameSql(servedDatabase, 'database()')
 const isInSql = (location: string | null): string => sameNameSql('table_schema', databaseNameSql(location))
 const metaTablesSql = "information_schema.tables where table_name = 'headrace_meta'"
 
-/**
- * Returns an SQL condition that is true if `location` cannot be used: the user's database has Headrace's tables
- * elsewhere, or the tables in `location` belong to another database.
- */
+/** True in SQL if the user's database has Headrace's tables elsewhere, or those in `location` belong to another database. */
 export const isMisplacedSql = (location: string | null): string =>
   `exists (select 1 from ${metaTablesSql} and ${isOursSql} <> ${isInSql(location)})`
 
@@ -90,10 +83,7 @@ export async function findTableLocations(query: QueryFunction, location: string 
   }
 }
 
-/**
- * Returns an error that explains why Headrace's tables cannot be used or created in the configured location. Returns
- * null if the location is usable.
- */
+/** Returns null if Headrace's tables can be used or created in the configured location. */
 export function locationError(
   name: string,
   { database, location, servedDatabase, isForeign, otherLocations }: TableLocations,

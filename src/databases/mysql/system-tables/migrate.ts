@@ -19,9 +19,9 @@ import { type QueryFunction, findTableLocations, isMisplacedSql, locationError, 
 import { createMetaWithNoteSql, systemTablesIn } from './tables.ts'
 import { lockMysqlSteps, mysqlScript, dynamicSql, runMysqlSteps } from '../../../connections/mysql/migration-steps.ts'
 
-/** How long one attempt waits for a table lock, in seconds. This is the shortest wait that MySQL supports. */
+/** The shortest wait for a table lock that MySQL supports. */
 const schemaWaitS = 1
-/** How long a migration is retried while a table is locked, in milliseconds. */
+/** How long a migration is retried while a table is locked. */
 const maxElapsedMs = 60_000
 
 export interface MigrateOptions {
@@ -32,7 +32,7 @@ export interface MigrateOptions {
   readonly connectTimeoutMs: number
 }
 
-/** An SQL script cannot raise an error directly, so this statement selects a nonexistent column whose name is the error message. */
+/** An SQL script cannot raise an error directly, so this selects a nonexistent column whose name is the message. */
 const failingStatement = "'select `The tables of Headrace are elsewhere, or of another database: see headrace migrate --check`'"
 
 export function migrationText({ schema, headraceSchema: systemDatabase }: MigrateOptions): string {
@@ -47,7 +47,7 @@ export function migrationText({ schema, headraceSchema: systemDatabase }: Migrat
 export const migrateDatabase = (options: MigrateOptions, context: ErrorContext, lifetime: Lifetime): Promise<void> =>
   inMigrationSession(options, context, lifetime, (query) => applyMigration(query, context.name, options))
 
-/** Moves Headrace's tables to the database `to`. Returns messages that describe what was done. */
+/** Returns messages that describe what was done. */
 export async function moveDatabase(options: MigrateOptions, context: ErrorContext, lifetime: Lifetime, to: string): Promise<string[]> {
   const messages: string[] = []
   await inMigrationSession(options, context, lifetime, async (query) => {
@@ -58,7 +58,7 @@ export async function moveDatabase(options: MigrateOptions, context: ErrorContex
   return messages
 }
 
-/** Runs `work` on a dedicated connection while holding the migration lock. Retries while another session has locked a table. */
+/** Holds the migration lock during `work`, and retries while another session has locked a table. */
 function inMigrationSession(
   options: MigrateOptions,
   context: ErrorContext,
@@ -72,8 +72,7 @@ function inMigrationSession(
   }
   const run = async (connection: Connection): Promise<void> => {
     const query: QueryFunction = async (text) => (await connection.query(text))[0] as Record<string, unknown>[]
-    // Reset `completion_type`, because a COMMIT that chains a new transaction would leave the rows that the user's `schema`
-    // inserts uncommitted.
+    // A COMMIT that chains a new transaction (`completion_type`) would leave the rows of the user's `schema` uncommitted.
     await query(`set session lock_wait_timeout = ${schemaWaitS}, session completion_type = 0, ${inUtf8mb4}`)
     await lockMysqlSteps(query, database, schemaWaitS)
     await work(query)
@@ -109,8 +108,7 @@ async function applyMigration(
   if (!(await checkLocation()) && systemDatabase !== null) {
     await createDatabaseIfMissing(query, name, systemDatabase)
     await runDynamicSql(query, createMetaWithNoteSql(systemDatabase))
-    // Check again, because a concurrent migration of another user database may already have claimed the same location for
-    // Headrace's tables.
+    // Check again, because a concurrent migration of another user database may have claimed the same location.
     await checkLocation()
   }
   const layouts = layoutsIn(systemDatabase)

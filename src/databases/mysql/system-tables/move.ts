@@ -10,13 +10,11 @@ import { ownerSessionsQuery } from '../orphaned-sessions.ts'
 import { type QueryFunction, findTableLocations, locationError, quoted, qualifyTable, withNote } from './location.ts'
 import { parseXaRecover } from '../prepared-branches.ts'
 
-/** The maximum number of names that an error message lists. */
 const namesMax = 10
 
-/** The server's error number for an account that is denied access to a database. */
 const databaseDeniedErrno = 1044
 
-/** Creates the database only if it is missing. CREATE DATABASE IF NOT EXISTS requires the CREATE privilege even if the database exists. */
+/** CREATE DATABASE IF NOT EXISTS requires the CREATE privilege even if the database exists. */
 export async function createDatabaseIfMissing(query: QueryFunction, name: string, location: string): Promise<void> {
   if ((await query(`select 1 from information_schema.schemata where schema_name = '${location}'`)).length > 0) return
   try {
@@ -35,10 +33,9 @@ export const runDynamicSql = async (query: QueryFunction, text: string): Promise
   query(String((await query(`select ${text} as text`))[0]?.['text']))
 
 /**
- * Moves Headrace's tables to `to`, which must be the `location` that the handle is configured with. Returns messages
- * that describe what was done. The list is empty if the tables are already there or do not exist.
- *
- * Throws 'option-invalid' or 'tables-outdated' for a wrong location, and 'engine-refused' while the tables are in use.
+ * `to` must be the handle's `location`. Returns messages that describe what was done, and none if the tables are
+ * already there or do not exist. Throws 'option-invalid' or 'tables-outdated' for a wrong location, and
+ * 'engine-refused' while the tables are in use.
  */
 export async function moveTables(query: QueryFunction, name: string, location: string | null, to: string): Promise<string[]> {
   const locations = await findTableLocations(query, location)
@@ -84,14 +81,10 @@ async function findRunningOwners(query: QueryFunction, epochs: string): Promise<
   return running
 }
 
-/**
- * Returns the gids of this database's prepared branches. The server lists the branches of all its databases, so only
- * the branches with a marker in this database count.
- */
+/** The server lists the branches of all its databases, so only those with a marker in this database count. */
 async function findPreparedGids(query: QueryFunction, branches: string): Promise<string[]> {
   const listed = await query('xa recover').catch((error: unknown) => {
-    // MySQL returns this error if the account may not list prepared branches. Ignoring it is safe, because the RENAME TABLE that
-    // moves Headrace's tables waits for any prepared branch on MySQL.
+    // The account may not list prepared branches. That is safe, because on MySQL, RENAME TABLE waits for any prepared branch.
     if (errnoOf(error) === errno.xaFailed) return []
     throw error
   })

@@ -7,27 +7,17 @@ import { checkGid, decisionColumns, epochOutdatedError } from '../../sql/system-
 import type { Layout } from './table-name-layouts.ts'
 import type { Quote } from '../methods/values.ts'
 
-/** The maximum number of epochs in one statement. */
 const epochsMax = 10_000
-/**
- * The maximum length of a deployment name. The name must fit in its column together with the name of the database
- * handle, which has at most 32 characters.
- */
+/** The name must fit in its column together with the name of the database handle, which has at most 32 characters. */
 const deploymentLengthMax = 160
 
-/**
- * Returns the XA id of a branch. The id contains the participant's name as well as the gid, because two participants
- * may be on the same server.
- */
+/** The XA id contains the participant's name as well as the gid, because two participants may be on the same server. */
 export const xidOf = (gid: string, participant: string): string => `'${gid}','${participant}'`
 
 export const markerInsert = (layout: Layout, gid: string, participant: string, end: BranchEnd): string =>
   `insert into ${layout.branches} (gid, participant, ${layout.endColumn}, session) values (${xidOf(gid, participant)}, ${layout.endValues[end]}, connection_id())`
 
-/**
- * Returns a statement that inserts an 'aborted' marker unless the branch already has a marker. The statement waits for
- * a branch that has written its marker and has not ended yet.
- */
+/** Inserts an 'aborted' marker unless the branch has a marker. Waits for a branch that has written its marker and not ended. */
 export const markerSettle = (layout: Layout, gid: string, participant: string): string =>
   `insert into ${layout.branches} (gid, participant, ${layout.endColumn}, session) values (${xidOf(gid, participant)}, ${layout.endValues.aborted}, 0) on duplicate key update gid = gid`
 
@@ -43,18 +33,14 @@ export const markersRead = (layout: Layout, prefix: string, participant: string,
   `select gid from ${layout.branches} where participant = '${participant}' and ${layout.endColumn} = ${layout.endValues.committed} and gid >= '${prefix}' and gid < '${prefix}~' limit ${Math.trunc(limit)}`
 
 /**
- * Returns a statement that deletes the rows of these quoted gids by primary key lookups. The table has the alias
- * `kept`. With `gid in (…)`, the server would prefer to scan a small table, and would then wait for the locked marker
- * of every prepared branch.
+ * Deletes the rows of these quoted gids by primary key lookups. The table has the alias `kept`. With `gid in (…)`, the
+ * server would prefer to scan a small table, and would then wait for the locked marker of every prepared branch.
  */
 export const deleteByGid = (table: string, gids: readonly string[]): string =>
   `delete kept from (${gids.map((gid) => `select _ascii${gid} collate ascii_bin as gid`).join(' union all ')}) as asked
     straight_join ${table} as kept force index (primary) on kept.gid = asked.gid`
 
-/**
- * Returns a query for the session that wrote a marker, and whether that session is still connected. Run it under READ
- * UNCOMMITTED to see uncommitted markers.
- */
+/** Selects a marker's session, and whether it is still connected. Run it under READ UNCOMMITTED to see uncommitted markers. */
 export const markerWriterQuery = (layout: Layout, gid: string, participant: string): string =>
   `select session, (select count(*) from information_schema.processlist where id = session) as connected
     from ${layout.branches} where gid = '${gid}' and participant = '${participant}'`
@@ -94,12 +80,12 @@ export function epochStatements(
   ]
 }
 
-/** Checks the stored epochs after raising them. Throws 'epoch-outdated' if a stored epoch is higher than the requested epoch. */
+/** Call this after raising the epochs. Throws 'epoch-outdated' if a stored epoch is higher. */
 export function checkEpochs(epochs: readonly PartitionEpoch[], rows: readonly Row[], name: string): void {
   refuseWhere(epochs, rows, name, (highest, epoch) => highest !== epoch)
 }
 
-/** Checks the stored epochs before raising them. Throws 'epoch-outdated' if a stored epoch is higher than the requested epoch. */
+/** Call this before raising the epochs. Throws 'epoch-outdated' if a stored epoch is higher. */
 export function refuseOutdated(epochs: readonly PartitionEpoch[], rows: readonly Row[], name: string): void {
   refuseWhere(epochs, rows, name, (highest = 0, epoch) => highest > epoch)
 }

@@ -9,10 +9,7 @@ import type { BranchEnd } from '../../participant-contract.ts'
 import { databaseNameSql, qualifyTable } from './location.ts'
 
 export interface Layout {
-  /**
-   * The table names as they appear in statements. They are qualified with their database, unless they are in the user's
-   * database (`location.ts`).
-   */
+  /** The table names are qualified with their database, unless they are in the user's database (`location.ts`). */
   readonly branches: string
   readonly decisions: string
   readonly epochs: string
@@ -53,14 +50,11 @@ export function layoutsIn(systemDatabase: string | null): Layouts {
   }
 }
 
-/** Returns the names of Headrace's tables in the given layout (naming scheme), without the database qualifier. */
+/** Returns the names without the database qualifier. */
 export const tableNamesOf = ({ branches, decisions, epochs, meta }: Layout): string[] =>
   [branches, decisions, epochs, meta].map((table) => table.slice(table.lastIndexOf('.') + 1))
 
-/**
- * Returns a select-list expression that detects which of the two layouts of Headrace's tables the database has.
- * `layoutOf` interprets the result.
- */
+/** A select-list expression that detects the layout. `layoutOf` interprets the result. */
 export const layoutColumn = (systemDatabase: string | null): string => `(select count(*) from information_schema.columns
   where table_schema = ${databaseNameSql(systemDatabase)} and table_name = 'headrace_branch' and column_name = 'ending') as is_first`
 

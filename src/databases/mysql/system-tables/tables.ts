@@ -20,10 +20,10 @@ const tablesOfVersion1 = systemTablesSql({
   session bigint unsigned not null,`,
 })
 
-/** Selects the row that stores the version of the tables. In the older layout, the row is named 'version' and its value is a string. */
+/** In the older layout, the row is named 'version' and its value is a string. */
 const versionRowCondition = "name in ('tables', 'version')"
 
-/** Returns the definition of Headrace's tables in the given database. Null means the user's database. */
+/** Null means the user's database. */
 export function systemTablesIn(systemDatabase: string | null): Tables {
   const meta = qualifyTable(systemDatabase, 'headrace_meta')
   return {
@@ -42,9 +42,6 @@ export function systemTablesIn(systemDatabase: string | null): Tables {
   }
 }
 
-/**
- * Returns an SQL expression that builds the CREATE TABLE statement for `headrace_meta`. The statement includes the
- * comment that names the user's database, so the table never exists without that comment.
- */
+/** An SQL expression that builds CREATE TABLE for `headrace_meta`, so that the table never exists without its location note. */
 export const createMetaWithNoteSql = (systemDatabase: string): string =>
   withNote(systemTablesIn(systemDatabase).steps[0]?.sql.split(';', 1)[0] ?? '', [systemDatabase])

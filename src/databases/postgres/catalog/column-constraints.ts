@@ -24,7 +24,6 @@ export interface ColumnConstraints {
   readonly isRelated: boolean
   /** True if the column is part of a unique index or an exclusion constraint, so that one row's value can block another row. */
   readonly mayConflict: boolean
-  /** True if the column is part of an exclusion constraint. */
   readonly isExclusive: boolean
 }
 
@@ -44,7 +43,6 @@ export interface ColumnTexts {
   readonly generatedAs: string | null
 }
 
-/** Returns a function that looks up the constraints of a column by its name. */
 export function constraintsOf(
   columns: readonly ColumnTexts[],
   { checks = [], uniqueIndexes = [], foreignKeys = [], exclusions = [] }: ConstraintTexts,
@@ -86,8 +84,8 @@ const operand = String.raw`'?-?\d{1,9}(?:\.\d{1,6})?'?|[a-z_]\w*|"\w+"`
 const comparison = new RegExp(String.raw`^\s*(${operand})\s+([<>])(=?)\s+(${operand})\s*$`)
 
 /**
- * Parses a check that consists only of comparisons, joined by AND. Returns null for any other check. A check that is
- * NOT VALID also gives null, because a stored row may already be outside its bounds.
+ * Returns null unless the check consists only of comparisons, joined by AND. A check that is NOT VALID also gives null,
+ * because a stored row may already be outside its bounds.
  */
 function boundsIn(check: string, columns: ReadonlySet<string>): (Bound & { readonly column: string })[] | null {
   const terms = check

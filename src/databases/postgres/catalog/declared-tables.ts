@@ -127,7 +127,10 @@ const triggerNeedsOrder = String.raw`exists (select from pg_trigger join pg_proc
 const policyMaySkip = `row_security_active(t.oid) and exists (select from pg_policy where polrelid = t.oid
   and (polcmd <> '*' or polwithcheck is not null and pg_get_expr(polwithcheck, polrelid) is distinct from pg_get_expr(polqual, polrelid)))`
 
-/** True if a default or a check of the table `t` calls a function that may use a table or a sequence. A function that only makes up a random id does not. */
+/**
+ * True if a default or a check of the table `t` calls a function that may use a table or a sequence. A function that
+ * only makes up a random id does not.
+ */
 const expressionUsesRows = `case when ${callsOwnFunction(expressionsOf('t.oid'))}
   then ${ownFunctionsOf(expressionsOf('t.oid'))} && ${rowUsersSql} else false end`
 
@@ -244,7 +247,7 @@ interface TableDescription {
     readonly isBinary?: boolean | null
     /** False if the column, or a unique index on it, may treat different strings as equal. */
     readonly isExact: boolean
-    /** The number of columns of the widest index on this column. A GIN index on `jsonb` does not count, because it takes any value. */
+    /** The column count of the column's widest index. A GIN index on `jsonb` does not count, because it takes any value. */
     readonly indexColumnsMax: number
     /** True if all indexes on this column are GIN indexes, which have an entry for each element of an array. */
     readonly hasOnlyGin?: boolean | null
@@ -348,8 +351,7 @@ export const tableCatalog: TableCatalog = {
     return (await runQuery(database, query)).length > 0
   },
 
-  // This statement may be sent in the same message as COMMIT. So if a table definition has changed, the statement must fail on
-  // the server, which prevents the commit.
+  // This statement may share a message with COMMIT. So it must fail on the server if a definition has changed.
   verify(database, tables) {
     const text = entryOf(versionChecks, tables, () => versionCheckOf(tables))
     return runQuery(database, text).then(([row]) => clockIn(row))
@@ -382,7 +384,7 @@ export const tableCatalog: TableCatalog = {
   },
 }
 
-/** Removes the type from a literal default. Another type than the column's may change the value, as `inet` does in a text column. */
+/** A cast to another type than the column's may change a literal default, as `inet` does in a text column. */
 function withoutPlainCast({ defaultSql, type }: TableDescription['columns'][number]): string | null {
   if (/^ARRAY\[\]::[\w ."(),]+\[\]$/.test(defaultSql ?? '') && type.endsWith('[]')) return "'{}'"
   const [, value, cast = ''] = /^('[^']*')::(.*)$/.exec(defaultSql ?? '') ?? []
@@ -409,10 +411,7 @@ function typeInTable(type: ValueType, { hasInheritors, isUtf8 }: TableDescriptio
 const indexedLengthMax = 800
 const timestampMsMax = Date.UTC(10_000, 0, 1)
 
-/**
- * Converts a string to lower case, or returns null if the result depends on the locale. That applies to all characters
- * outside of printable ASCII, and to the letter I, which has a different lower case in Turkish.
- */
+/** Returns null if the lower case depends on the locale, as it does outside printable ASCII and for the Turkish I. */
 const foldCase = (stored: string): string | null => (/^[ -HJ-~]*$/.test(stored) ? stored.toLowerCase() : null)
 
 /** The type `char(length)`, which fills each value up with spaces. */
@@ -430,7 +429,7 @@ function paddedText(length: number): ValueType {
 
 type TypeFacts = Pick<TableDescription['columns'][number], 'type' | 'labels' | 'isExact' | 'isBinary' | 'indexColumnsMax' | 'hasOnlyGin'>
 
-/** Returns the functions that predict how a column stores and compares values. `type` includes the length or the precision. */
+/** `type` includes the length or the precision. */
 export function valueTypeOf({ type, labels, isExact, isBinary, indexColumnsMax, hasOnlyGin }: TypeFacts): ValueType {
   if (labels.length > 0)
     return { ...types.oneOf(labels), rank: (value) => (labels.includes(value as string) ? labels.indexOf(value as string) : null) }

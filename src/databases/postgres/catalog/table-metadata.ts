@@ -14,8 +14,8 @@ import { isOwnTrigger } from './own-triggers.ts'
 
 export interface ColumnType {
   /**
-   * The type that values are cast to, as it is written in a cast. For a domain, this is the base type. The domain's
-   * constraints then apply when a value is stored, and not to an amount or a search value.
+   * The type that values are cast to. For a domain, this is the base type, so that the domain's constraints apply when
+   * a value is stored, and not to an amount or a search value.
    */
   readonly type: string
   /** The column's own type, which may be a domain. */
@@ -39,10 +39,7 @@ export interface ColumnType {
   readonly viaText: boolean
   /** True if two values of the column are equal exactly when their text forms are identical. */
   readonly isExact: boolean
-  /**
-   * The collation name, as it is written after COLLATE. "C" is used in place of the database's default collation. Null
-   * if the type has no collation.
-   */
+  /** The name as it is written after COLLATE, with "C" for the database's default. Null if the type has no collation. */
   readonly collation: string | null
   /** True if the column's type has its own collation, and the column uses a different collation. */
   readonly overridesCollation: boolean
@@ -71,7 +68,7 @@ export interface TableMetadata {
   readonly types: TableTypes
   /** The unique indexes on plain columns. Indexes on expressions are not included. */
   readonly uniqueKeys: readonly UniqueKey[]
-  /** True if a trigger or a rule runs for each updated row, or if the table is a view or a foreign table, whose checks are unknown. */
+  /** True if a trigger or a rule runs for each updated row, and for a view or a foreign table, whose checks are unknown. */
   readonly seesEveryUpdate: boolean
   /** The value that `definitionChecksum` had when the metadata was read. */
   readonly checksum: string
@@ -128,9 +125,8 @@ const constraintsQuery = `with tables as (select ${familyOf('to_regclass($1)')} 
 const hasChildrenSql = '(select relhassubclass from pg_class where oid = to_regclass($1))'
 
 /**
- * Selects one row per column of a table, with the column's name and type. Every row also contains the unique keys and
- * the constraints of the whole table. `$1` is the quoted table name. `t` is the column's type, and `b` is the type that
- * remains when all domains are resolved.
+ * Selects one row per column of the quoted table `$1`, each with the keys and constraints of the whole table. `t` is
+ * the column's type, and `b` is the type that remains when all domains are resolved.
  */
 const typesQuery = `
 select a.attname as name, format_type(b.oid, -1) as type, format_type(t.oid, -1) as declared, format_type(b.oid, base.modifier) as sized,
@@ -167,28 +163,20 @@ where a.attrelid = to_regclass($1) and a.attnum > 0 and not a.attisdropped`
 /** Selects the decimal separator and the scale of `money` values. A currency without fractions prints no separator. */
 const moneySeparatorQuery = "select coalesce(substring(1.5::money::text from '1([^0-9])5'), '.') as separator, scale(1::money::numeric)"
 
-/** The maximum number of tables in the cache. An app is expected to have fewer tables. */
 const tablesMax = 1_000
 
-/**
- * The SQLSTATE codes which suggest that a statement was built from outdated column types, or for a table that has since
- * been replaced. Class 22 means that a value does not fit its type.
- */
+/** These codes suggest outdated column types, or a replaced table. Class 22 means that a value does not fit its type. */
 const staleTypeStates = /^(22...|3F000|42703|42704|42804|42883|42P01|42P10|42P21|XX000)$/
 
-/**
- * The SQLSTATE codes for a row that was changed twice and for a duplicate key. They suggest that an upsert was built
- * for partial indexes that have since changed.
- */
+/** A row that was changed twice, or a duplicate key, suggests that an upsert was built for outdated partial indexes. */
 const staleIndexStates = /^(21000|23505)$/
 
 export class TableMetadataCache {
   readonly #tables = new Map<string, TableMetadata>()
 
   /**
-   * Returns the metadata of a table, whose name must be quoted. Reloads the metadata if one of `columns` is unknown,
-   * because the column may have been added recently. The catalog query uses the caller's connection, because the pool
-   * may have no other connection.
+   * `table` must be quoted. Reloads the metadata if one of `columns` is unknown, because it may have been added
+   * recently. The query uses the caller's connection, because the pool may have no other.
    */
   async get(table: string, columns: readonly string[], connection: PostgresConnection, deadlineMs: number): Promise<TableMetadata> {
     const cached = this.#tables.get(table)
@@ -206,7 +194,7 @@ export class TableMetadataCache {
     return found
   }
 
-  /** Invalidates a table's cached metadata if stale metadata may have caused the error. Returns true in that case. */
+  /** Returns true if stale metadata may have caused the error. */
   invalidateOnError(error: unknown, table: string): boolean {
     if (!HeadraceError.is(error)) return false
     const quoted = quoteTableName(table)

@@ -53,7 +53,7 @@ import { selectionsStatement } from './selections.ts'
 import { columnsIn } from '../../sql/selection-clauses.ts'
 import { Upserts } from './upserts.ts'
 
-/** The maximum number of texts that are kept for one table. */
+/** The limit applies to each table. */
 const shapesMax = 200
 
 export class DatabaseMethods {
@@ -74,7 +74,6 @@ export class DatabaseMethods {
     return withinSizeLimits(this.#name, () => rawStatement(call, this.#name))
   }
 
-  /** Builds the statement for a call. `metadata` is the cached metadata of the call's table. */
   statement(call: TableCall, metadata: TableMetadata): Statement {
     const statement = withinSizeLimits(this.#name, () => this.#unverified(withMoneyAsText(call, metadata), metadata))
     const needsChecksum = statement.needsChecksum === true || dropsMicroseconds(call, metadata.types)
@@ -169,7 +168,7 @@ export class DatabaseMethods {
     return { text: `delete from ${this.names.table(table)} as t${where}`, values: set.valuesOf(keys), rows: false, read: readCount }
   }
 
-  /** Builds the WHERE clause that matches the rows of table `t` with one of the given keys. Also returns the list of key columns. */
+  /** Matches the rows of the table `t` that have one of the keys. `by` is the list of key columns. */
   #keyCondition(types: TableTypes, table: string, keys: readonly Row[]): { set: RowSet; by: string; where: string } {
     const set = this.#parts.toRowSet(types, table, keys)
     const by = set.columns.map((column) => `t.${this.names.column(column)}`)
@@ -248,7 +247,7 @@ export class DatabaseMethods {
     }
   }
 
-  /** Builds the SQL that compares a column with parameter $1, which is either a single value or an array. */
+  /** Compares a column with $1, which is either a single value or an array. */
   #isOneOf(types: TableTypes, table: string, column: string, values: readonly SqlValue[]): string {
     const columnType = this.#parts.columnType(types, table, column)
     const { type, viaText } = columnType
@@ -258,7 +257,7 @@ export class DatabaseMethods {
   }
 }
 
-/** Returns true if the call sends a date without its microseconds, because of the cached precision of a timestamp column. */
+/** Returns true if the call sends a date without its microseconds, because of a timestamp column's cached precision. */
 function dropsMicroseconds(call: TableCall, types: TableTypes): boolean {
   if (call.method === 'selectEach') return false
   if ('values' in call) return isCoarseTimestamp(types.get(call.column)) && call.values.some(hasMicroseconds)
@@ -271,8 +270,8 @@ export const columnsOfCall = (call: TableCall): string[] =>
 export const isLockingRead = (call: TableCall): boolean => isRead(call) && call.options.lock === true
 
 /**
- * Builds the ORDER BY, LIMIT and locking clauses of a SELECT. Rows are locked in key order, so that two transactions do
- * not deadlock. A query with a limit is not sorted, because it would have to sort all matching rows first.
+ * Rows are locked in key order, so that two transactions do not deadlock. A query with a limit is not sorted, because
+ * it would have to sort all matching rows first.
  */
 function selectSuffix(by: string, { lock, keepsKeys, limit }: InternalSelectOptions): string {
   const locking = lock !== true ? '' : keepsKeys === true ? ' for no key update' : ' for update'

@@ -10,14 +10,13 @@ import type { ColumnType, TableTypes } from '../catalog/table-metadata.ts'
 import { nameLiteral } from '../../../connections/postgres/schema.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
-/** Returns true if two of the rows may have the same key. Returns false only if duplicates can be ruled out without querying the server. */
+/** Returns false only if duplicates can be ruled out without querying the server. */
 export function mayHaveDuplicateKeys(key: readonly string[], rows: readonly Row[], types: TableTypes): boolean {
   if (rows.length < 2) return false
   for (const column of key) {
     const columnType = types.get(column)
     if (columnType?.isExact !== true) return true
-    // Different JavaScript values can be the same key. In an integer column, the string '01' equals the number 1. In a text
-    // column, a date equals its string form.
+    // Different values can be the same key: '01' and 1 in an integer column, or a date and its string in a text column.
     const ambiguousType = columnType.type.includes('int') ? 'string' : 'object'
     if (rows.some((row) => typeof row[column] === ambiguousType)) return true
   }
@@ -39,19 +38,15 @@ export interface InputRows {
 }
 
 export interface KeyGroups {
-  /** The list of expressions for the GROUP BY clause. */
   readonly groupBy: string
   /** The SELECT expression for each key column. */
   readonly keys: ReadonlyMap<string, string>
 }
 
-/**
- * The types whose equal values are always identical. In other types, equal values can differ in form, such as 'Ann' and
- * 'ann', or 1.5 and 1.50.
- */
+/** In other types, equal values can differ in form, such as 'Ann' and 'ann', or 1.5 and 1.50. */
 const canonicalTypes = new Set(['uuid', 'date', 'bytea', 'boolean'])
 
-/** Maps each type to the PostgreSQL function that rounds a value to a column's precision. */
+/** The function that rounds a value of each type to a column's precision. */
 const roundingFunctions: ReadonlyMap<string, string> = new Map([
   ['numeric', 'numeric'],
   ['timestamp without time zone', 'timestamp'],
@@ -81,15 +76,12 @@ export function groupsOf(input: InputRows, use: 'found' | 'stored'): KeyGroups {
   return { groupBy: groupBy.join(', '), keys }
 }
 
-/**
- * Returns the COLLATE clause to append to a value if its type and its column have different collations. Without the
- * clause, the server refuses to choose between the two collations.
- */
+/** If a value's type and its column have different collations, the server refuses to choose without this clause. */
 export const collateClause = ({ overridesCollation, collation }: ColumnType): string => (overridesCollation ? ` collate ${collation}` : '')
 
 /**
- * Returns an SQL expression for the value in its column's collation, if the collation can affect comparisons. The
- * COALESCE works because an expression inherits the collation of the operand that has one.
+ * Applies the column's collation, if that can affect comparisons. The COALESCE works because an expression inherits the
+ * collation of the operand that has one.
  */
 export function inColumnCollation(value: string, table: string, column: string, columnType: ColumnType): string {
   if (columnType.overridesCollation) return `${value}${collateClause(columnType)}`
@@ -111,7 +103,7 @@ export function asInColumn({ table, aliasOf }: InputRows, column: string, column
 const nullsDistinctSql = (input: InputRows): string =>
   `case when num_nulls(${input.key.map(input.aliasOf).join(', ')}) > 0 and not ${nullsAreEqualSql(input)} then nth end`
 
-/** Returns a condition that holds if the key's unique index is NULLS NOT DISTINCT. Servers before PostgreSQL 15 do not have that option. */
+/** True in SQL if the key's unique index is NULLS NOT DISTINCT. Servers before PostgreSQL 15 do not have that option. */
 export function nullsAreEqualSql({ table, key }: InputRows): string {
   const numbers = `select attnum from pg_attribute where attrelid = indrelid and attname in (${key.map(nameLiteral).join(', ')})`
   return `exists (select from pg_index i where indrelid = ${nameLiteral(table)}::regclass and to_jsonb(i) ->> 'indnullsnotdistinct' = 'true'

@@ -19,10 +19,7 @@ import type { InputRows } from './duplicate-keys.ts'
 export const isOnColumns = ({ columns }: UniqueKey, key: readonly string[]): boolean =>
   columns.every((column) => key.includes(column)) && key.every((column) => columns.includes(column))
 
-/**
- * Returns the predicates of the partial unique indexes on the key columns. Returns an empty list if a unique index on
- * these columns covers all rows.
- */
+/** Returns an empty list if a unique index on the key columns covers all rows. */
 export function predicatesOf(uniqueKeys: readonly UniqueKey[], key: readonly string[]): readonly string[] {
   const predicates: string[] = []
   for (const each of uniqueKeys) {
@@ -33,10 +30,7 @@ export function predicatesOf(uniqueKeys: readonly UniqueKey[], key: readonly str
   return predicates
 }
 
-/**
- * Returns true if the input rows of an upsert cannot be merged, so that each row needs a separate statement. `added`
- * lists the columns whose values are summed.
- */
+/** `added` lists the columns whose values are summed. */
 export function mustRunRowByRow(types: TableTypes, predicates: readonly string[], added: readonly string[]): boolean {
   const [predicate] = predicates
   if (predicate === undefined) return false
@@ -45,10 +39,7 @@ export function mustRunRowByRow(types: TableTypes, predicates: readonly string[]
   return predicates.length > 1 || added.some((name) => mentions(needed, name))
 }
 
-/**
- * Returns an SQL expression that uniquely identifies a row of table `t` as text. The expression is NULL if no unique
- * index identifies the row.
- */
+/** Returns an SQL expression that identifies a row of the table `t` as text, or is NULL if no unique index does. */
 export function identityOf(uniqueKeys: readonly UniqueKey[], key: readonly string[]): string {
   const identifying =
     uniqueKeys.find(({ isPrimary }) => isPrimary) ?? uniqueKeys.find((each) => each.predicate === null && isOnColumns(each, key))
@@ -58,10 +49,9 @@ export function identityOf(uniqueKeys: readonly UniqueKey[], key: readonly strin
 }
 
 /**
- * Merges the results of single-row upserts into one result, in the format of a bulk write. In that format, each written
- * row has an extra column, which lists the numbers of the input rows that wrote it. A single-row upsert returns the
- * row's primary key in that column instead (see `identityOf`). This function replaces each primary key with the input
- * row numbers. For statements without that column, the rows are concatenated. The row counts are added up.
+ * Merges the results of single-row upserts into the format of a bulk write, in which an extra column lists the input
+ * rows that wrote each row. A single-row upsert returns the row's `identityOf` in that column instead. Without that
+ * column, the rows are concatenated.
  */
 export function mergeRowResults(results: readonly Result[]): Result {
   const written = new Map<unknown, Row>()
@@ -76,8 +66,7 @@ export function mergeRowResults(results: readonly Result[]): Result {
 }
 
 /**
- * Returns an extra GROUP BY expression for an upsert on a partial unique index. The expression puts each input row that
- * does not satisfy the index predicate into a separate group, so that the row is not merged with other rows. `columns`
+ * Returns an extra GROUP BY expression that puts each input row outside the index into a group of its own. `columns`
  * lists the columns that the input rows provide.
  */
 export function outsideIndexSql(input: InputRows, columns: readonly string[], predicate: string): string {
@@ -89,10 +78,7 @@ export function bothInIndexSql(input: InputRows, columns: readonly string[], pre
   return `(select ${predicate} from (select t.*) as stored) and (select ${predicate} from ${rowToInsert(input, columns, predicate)})`
 }
 
-/**
- * Builds a subquery for the row as it would be inserted. Includes only the defaults that `predicate` needs, because
- * evaluating another default could consume a sequence value.
- */
+/** Includes only the defaults that `predicate` needs, because evaluating another default could consume a sequence value. */
 function rowToInsert({ types, aliasOf }: InputRows, columns: readonly string[], predicate: string): string {
   const omitted = [...types].filter(([name]) => !columns.includes(name))
   const generated = omitted.filter(([name, { isGenerated }]) => isGenerated && mentions(predicate, name))

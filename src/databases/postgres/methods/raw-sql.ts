@@ -70,7 +70,7 @@ function parseRows({ fields, rows }: PostgresOrmResult): Row[] {
   })
 }
 
-/** Joins the parts of a template with the placeholders `$1`, `$2` and so on. Throws 'statement-refused' if the statement is not allowed. */
+/** Joins the parts with the placeholders `$1`, `$2` and so on. Throws 'statement-refused' if the statement is not allowed. */
 function statementText(parts: readonly string[], database: string): string {
   const text = parts.reduce((joined, part, index) => (index === 0 ? part : `${joined}$${index}${part}`), '')
   const statement = text.slice(firstWordIndex(text))

@@ -37,7 +37,6 @@ interface Group {
 
 export const oneByOne = (rows: readonly Row[]): Runs => ({ runs: rows.map((row) => [row]), mergesRows: false })
 
-/** Splits the rows of a call into runs, in order. */
 export function splitIntoRuns({ types, seesEveryUpdate }: TableMetadata, rows: readonly Row[], change: RowChange): Runs {
   const { changed, added } = change
   const typeOf = (column: string): ColumnType => types.get(column) as ColumnType
@@ -116,8 +115,8 @@ function isCertainlyAccepted({ constraints, isNotNull, hasSizeLimit, valueType }
 }
 
 /**
- * Returns an id for each row, so that rows with the same key have the same id. Rows with different keys may also share
- * an id, because a key column is ignored if only the server can compare one of its values.
+ * Rows with the same key get the same id. Rows with different keys may also share an id, because a key column is
+ * ignored if only the server can compare one of its values.
  */
 function coarseIdsOf(types: TableTypes, key: readonly string[], rows: readonly Row[]): string[] {
   let ids = rows.map(() => '')

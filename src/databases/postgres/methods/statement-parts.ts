@@ -63,20 +63,15 @@ export class StatementParts {
     return `${head}${recordPositions}${conflict} returning ${[...columns.map((column) => this.#names.column(column)), positions].join(', ')} as ${positionsColumn}`
   }
 
-  /**
-   * Builds the first condition of a WHERE clause, which makes the statement fail unless the columns still have their
-   * cached types. The condition is on a separate line, so that error messages can omit it.
-   */
+  /** The guard is on a separate line, so that error messages can omit it. */
   typeGuard(types: TableTypes, table: string, columns: readonly string[], key: readonly string[] = []): string {
-    // Check the column types with the built-in array overlap operator, because it accepts only identical element types. Other
-    // operators would accept an int in place of a bigint, or a date in place of a timestamp. So would the `&&` operator of the
-    // intarray extension.
+    // The built-in array overlap operator accepts only identical element types. Other operators, including the `&&` of
+    // the intarray extension, would accept an int in place of a bigint, or a date in place of a timestamp.
     const same = columns.map(
       (column) => `array[${this.#names.column(column)}] ${sameType} null::${this.columnType(types, table, column).declaredType}[]`,
     )
-    // Also check that the key columns still have their cached collations, because strings that were treated as distinct keys may
-    // be equal in a new collation. The check is an ORDER BY expression that combines each column with its cached collation. If
-    // the two collations differ, the server rejects the statement.
+    // Also check the collations of the key, because distinct keys may be equal in a new collation. An ORDER BY
+    // expression combines each column with its cached collation, and the server rejects it if the two differ.
     const sorted = key.flatMap((column) => {
       const { isExact, collation } = this.columnType(types, table, column)
       return isExact && collation !== null ? [`${this.#names.column(column)} || (select '' collate ${collation})`] : []
@@ -162,7 +157,7 @@ export interface RowSet {
   readonly columns: readonly string[]
   /** The quoted column names, separated by commas. */
   readonly list: string
-  /** The FROM item that expands the input rows. Null if there is only one row, whose values are passed as plain parameters. */
+  /** The FROM item that expands the input rows. Null for a single row, whose values are plain parameters. */
   readonly source: string | null
   readonly numbered: string
   /** Returns the parameters for one execution of the statement. */
@@ -179,8 +174,8 @@ export const withPositions = ({ source, numbered }: RowSet): string | null =>
   source === null ? null : `(select *, nth as places from ${numbered}) as s`
 
 /**
- * Builds the select list that merges the input rows into one row per key. A column in `summed` gets the sum of its
- * values. Any other column in `changed` gets its last value. The remaining columns get their first value.
+ * Merges the input rows into one row per key. A column in `summed` gets the sum of its values, any other column in
+ * `changed` its last value, and each remaining column its first value.
  */
 export function mergedSelectList(set: RowSet, { keys }: KeyGroups, changed: readonly string[], summed: readonly string[]): string {
   const selectList = set.columns.map((column) => {
@@ -194,7 +189,7 @@ export function mergedSelectList(set: RowSet, { keys }: KeyGroups, changed: read
   return selectList.join(', ')
 }
 
-/** Encodes the values of one column as a parameter: an array for several rows, or a plain value for a single row. */
+/** Encodes one column as a parameter: an array for several rows, or a plain value for a single row. */
 export function valuesOf(
   values: readonly (SqlValue | undefined)[],
   column: string,

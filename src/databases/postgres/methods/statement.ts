@@ -26,7 +26,6 @@ export interface Statement {
   /** See `PipelineStatement`. */
   readonly rows: boolean | 'text'
   readonly inOriginalZone?: boolean | undefined
-  /** Converts the statement's result into the return value of the database method. */
   read(result: StatementResult): Row[] | number
   /** Translates a server error into the error that the database method rejects with. Returns null to keep the server's error. */
   mapError?(error: unknown): HeadraceError | null

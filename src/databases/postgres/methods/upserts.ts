@@ -91,8 +91,8 @@ export class Upserts {
       const groups = groupsOf(input, 'stored')
       const selectList = mergedSelectList(set, groups, changed, add)
       const from = `from ${set.numbered} group by ${groups.groupBy}${predicate === undefined ? '' : `, ${outsideIndexSql(input, set.columns, predicate)}`}`
-      // OFFSET forces the planner to sort the input rows first. Otherwise it could evaluate the outer condition, which records
-      // each row's position for RETURNING, before the sort.
+      // OFFSET forces the sort to come first. Otherwise the planner could evaluate the outer condition, which records
+      // each row's position for RETURNING, before it.
       source = needsPositions
         ? `(select ${selectList}, string_agg(nth::text, ',') as places ${from} order by min(nth) offset 0) as s`
         : `(select ${selectList} ${from} order by min(nth)) as s`
@@ -143,9 +143,8 @@ export class Upserts {
   }
 
   /**
-   * Returns an 'sql-conflict' error if an upsert failed because the table has changed since its metadata was cached,
-   * and null otherwise. Applies only to an upsert whose unique key is in the cached metadata. `noopColumn` is the
-   * column that the upsert sets to its current value in order to return existing rows.
+   * Returns 'sql-conflict' if an upsert on a cached unique key failed because the table has changed. `noopColumn` is
+   * the column that the upsert sets to its current value in order to return existing rows.
    */
   #tableChangedError(table: string, noopColumn: string | undefined, error: unknown): HeadraceError | null {
     if (!HeadraceError.is(error)) return null

@@ -8,13 +8,10 @@ import { isStorable } from '../../../std/text/storable-text.ts'
 /** The types `money`, `date` and `numeric`, by OID. */
 export const stringTypes: Readonly<Record<number, StringType>> = { 790: 'fixed-point', 1082: 'date', 1700: 'decimal' }
 
-/**
- * The parsers to pass as the `types` option of a `pg` query. They are independent of any parsers that the app has
- * registered for its own queries.
- */
+/** The `types` option of a `pg` query. These parsers are independent of any that the app has registered. */
 export const columnTypes = { getTypeParser: parserOf } as never
 
-/** Converts a value into a parameter for the `pg` client. Throws for values that the client would silently convert into something else. */
+/** Throws for values that the `pg` client would silently convert into something else. */
 export function toParameter(value: SqlValue | undefined, column: string): string | Buffer | null {
   if (value instanceof Uint8Array) return Buffer.from(value.buffer, value.byteOffset, value.byteLength)
   return asText(value, column)
@@ -53,8 +50,8 @@ export function arrayOf(values: readonly (SqlValue | undefined)[], column: strin
 const plainLiteral = /^[A-Za-z0-9_.:/@ -]*$/
 
 /**
- * Encodes a string as an SQL expression, for statements that cannot take parameters. The result never contains a
- * backslash, because the meaning of a backslash depends on `standard_conforming_strings`.
+ * For statements that cannot take parameters. The result never contains a backslash, because the meaning of a backslash
+ * depends on `standard_conforming_strings`.
  */
 export function literal(value: string): string {
   return plainLiteral.test(value) ? `'${value}'` : `convert_from(decode('${Buffer.from(value, 'utf8').toString('hex')}', 'hex'), 'UTF8')`

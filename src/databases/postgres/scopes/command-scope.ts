@@ -88,7 +88,10 @@ export class CommandScope {
   /** True if no check of the declared tables' versions has followed the last call. That check also covers the triggers. */
   #hasUnverifiedCall = false
   #hasUsedCheckedTables = false
-  /** The results of `checkedWritesSql` in this scope, and the facts that decided whether to send it. Null before the first such call. */
+  /**
+   * The scope's results of `checkedWritesSql`, and the facts that decided whether to send it. Null before the first
+   * such call.
+   */
   #checkedWrites: { readonly facts: TriggerFacts; readonly results: Set<unknown> } | null = null
   readonly #usedFacts = new Set<TriggerFacts>()
   /** The checks of the declared tables' versions that the transaction has sent. */
@@ -272,7 +275,7 @@ export class CommandScope {
     return this.#hasScopes && this.#context.triggers.facts.hasOwnDeferrable
   }
 
-  /** Returns the guards (`trigger-summary.ts`) for the commit. Call it after `finalParts`. A coordinator's transaction needs none. */
+  /** The guards for the commit (`trigger-summary.ts`). Call this after `finalParts`. A coordinator needs none. */
   guards(isHome: boolean): readonly PipelineStatement[] {
     if (!this.#hasScopes && !isHome) return none
     if (this.#hadCallWithEarlierIds && this.#context.triggers.discardsLastIds) return [failingGuard]

@@ -69,7 +69,7 @@ export function deferredCheck(facts: TriggerFacts, hasSetting = false): Pipeline
   return hasSetting || facts.changesSettings || facts.readsLastId ? refusingCheck : postponingCheck
 }
 
-/** Explains the error if the server has stopped deferred triggers that were not waiting for a row. Returns any other error unchanged. */
+/** Explains the error if the server has stopped deferred triggers that were not waiting for a row. */
 export function explainSlowTriggers(error: unknown, timeoutMs: number): unknown {
   if (!HeadraceError.is(error) || error.code !== 'engine-timeout' || error.details?.['lockedTable'] !== undefined) return error
   const text = failedStatements.get(error.cause as object)?.text ?? ''

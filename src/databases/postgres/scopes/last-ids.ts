@@ -20,12 +20,12 @@ export const callsLastId = (parts: readonly string[]): boolean =>
 export const lastIdFunctions = ['1575', '2559']
 const lastIdCall = `':funcid (${lastIdFunctions.join('|')}) '`
 
-/** Returns a condition that is true if a view calls one of these functions. Views are long, and `strpos` is faster than a pattern. */
+/** True in SQL if a view calls one of these functions. Views are long, and `strpos` is faster than a pattern. */
 export const viewCalls = (functionIds: readonly string[]): string => `exists (select from (select ev_action::text || '' from pg_rewrite
     where oid = any(array(select oid from pg_rewrite where oid >= 16384)) offset 0) as view (tree)
   where ${functionIds.map((id) => `strpos(tree, ':funcid ' || ${id} || ' ') > 0`).join(' or ')})`
 
-/** Returns a condition that is true if a function, a stored expression or a view reads a last id. `mayBeView` is a cheaper condition. */
+/** True in SQL if a function, a stored expression or a view reads a last id. `mayBeView` is a cheaper condition. */
 export const readsLastIdSql = (mayBeView = 'true'): string => `(exists (select from pg_proc p
     where oid = any(array(select oid from pg_proc where oid >= 16384))
     and case when prosrc <> '' then prosrc ~* '\\m(currval|lastval)\\M' else to_jsonb(p) ->> 'prosqlbody' ~ ${lastIdCall} end)

@@ -27,7 +27,7 @@ export const nameResolutionOf = ({ rows: [row] }: Result): NameResolution => ({
   parserSettings: String(row?.['parser_settings']),
 })
 
-/** The maximum number of metadata caches per database. The oldest cache is dropped first. */
+/** The limit applies to each database. */
 const cachesMax = 256
 const caches = new WeakMap<TableMetadataCache, Map<string, TableMetadataCache>>()
 

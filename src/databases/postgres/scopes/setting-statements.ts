@@ -25,7 +25,7 @@ export const settingSourcePattern = String.raw`$re$set_config|update\s+(pg_catal
 /** SQL for a LIKE pattern that matches a parsed expression with a call of `set_config`. */
 export const setConfigPattern = `'%:funcid ' || 'pg_catalog.set_config'::regproc::oid || ' %'`
 
-/** Returns a query for the catalog and the OID of each default, check, domain, policy, rule and trigger condition whose `tree` matches. */
+/** Selects the catalog and the OID of each default, check, domain, policy, rule and trigger condition whose `tree` matches. */
 export const expressionsWhere = (
   condition: string,
 ): string => `select tableoid, oid from (select tableoid, oid, adbin::text as tree from pg_attrdef
@@ -58,8 +58,5 @@ export function calledFunctions(parts: readonly string[]): string[] {
   return [...new Set(Array.from(calls, ([, quoted, plain = '']) => quoted ?? asciiLowerCase(plain)))]
 }
 
-/**
- * Returns true for LOCK TABLE. No query of Headrace may precede that statement, because above READ COMMITTED the first
- * query takes the transaction's snapshot.
- */
+/** No query of Headrace may precede LOCK TABLE, because above READ COMMITTED the first query takes the snapshot. */
 export const isLockStatement = ([first = '']: readonly string[]): boolean => /^lock\b/i.test(first.slice(firstWordIndex(first)))

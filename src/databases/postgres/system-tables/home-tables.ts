@@ -14,7 +14,7 @@
  * - headrace_stale: the cached query results that the latest batches invalidated.
  */
 
-/** The names of the tables that store outcomes. Expired outcomes are removed by emptying a whole table. */
+/** Expired outcomes are removed by emptying a whole table. */
 export const outcomeTables = Array.from({ length: 8 }, (_, table) => `headrace_outcome_${table}`)
 /**
  * The number of the first outcome table whose primary key starts with a *locator*, a number that contains a hash of the
@@ -28,7 +28,6 @@ const locatedTables = outcomeTables.slice(firstLocatedTable)
 const outcomePrivileges = ['select', 'insert', 'delete', 'truncate'] as const
 const readWritePrivileges = ['select', 'insert', 'update', 'delete'] as const
 
-/** The privileges that the app's account needs on each home table of version 1. */
 export const homeTablePrivilegesV1: Readonly<Record<string, readonly string[]>> = {
   headrace_home: ['select', 'insert', 'update'],
   ...Object.fromEntries(tablesOfVersion1.map((table) => [table, outcomePrivileges])),

@@ -8,10 +8,10 @@ import { stepLocks } from '../../../connections/postgres/migration-steps.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { allPrivileges, isClaimedSql, systemTablesPlacement } from './tables.ts'
 
-/** A node counts as stopped if its last heartbeat is older than this number of seconds. */
+/** A node counts as stopped if its last heartbeat is older than this. */
 const heartbeatTimeoutS = 5
 
-/** Describes the tables to move. If `app` is given, the move is refused when the tables belong to a different app. */
+/** If `app` is given, the move is refused when the tables belong to a different app. */
 export function movableSystemTables(name: string, app: string | undefined): MovableTables {
   const refuse = (reason: string): never => {
     throw new HeadraceError('database-claimed', `PostgreSQL '${name}' ${reason} Nothing was moved.`, { details: { database: name } })
@@ -29,9 +29,8 @@ export function movableSystemTables(name: string, app: string | undefined): Mova
       if (owner === '' && is_ours === false) refuse(`has the tables of another app in ${schema}. ${remedy}`)
     }
     const liveNodesQuery = `select name from ${inSchema(schema, 'headrace_node')} where beat_at > clock_timestamp() - interval '${heartbeatTimeoutS} s' order by name`
-    // Two kinds of running process can be detected only by the `application_name` of their sessions: transaction coordinators,
-    // and nodes whose home is in another database. `application_name` contains the name that the app gives this database. If the
-    // app is unknown, so is that name, and the query accepts any name in its place.
+    // Coordinators, and nodes whose home is in another database, show only in the `application_name` of their sessions.
+    // That contains the app's name for this database. If the app is unknown, the query accepts any name.
     const sessionsQuery = `select 'session ' || pid || ' of ' || usename as name from pg_stat_activity
 where datname = current_database() and application_name ${app === undefined ? "like 'headrace:%:transactions'" : `= 'headrace:${name}:transactions'`} and pid <> pg_backend_pid() order by pid`
     const running = (has_home === true ? await queryNames(liveNodesQuery) : '') || (owner === '' ? await queryNames(sessionsQuery) : '')

@@ -26,11 +26,7 @@ import type { Row } from '../../contract.ts'
 import { allPrivileges, systemTablesPlacement } from './tables.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
-/**
- * The prefix of Headrace's table names in SQL statements, including the default schema. That schema is replaced with
- * the actual schema before a statement is sent. The leading space prevents a match inside the name of a prepared
- * transaction.
- */
+/** The leading space prevents a match inside the name of a prepared transaction. */
 const defaultPrefix = ' headrace.headrace_'
 
 /** Makes a statement use the tables of the home in another schema than the connection's own. */
@@ -39,14 +35,11 @@ export const inHomeSchema = (schema: string, part: PipelineStatement): PipelineS
   text: part.text.replaceAll(defaultPrefix, () => ` ${quoteIdentifier(schema)}.headrace_`),
 })
 
-/** Catalog information about Headrace's existing tables: whether the account can access them, and which layout they have. */
+/** Whether the account can access the existing tables, and which layout they have. */
 export interface SchemaAccess {
-  /** The GRANT statement that the account needs in order to use the schema, or null if the account already has that privilege. */
+  /** The GRANT statement that the account needs in order to use the schema, or null if it has that privilege. */
   readonly usage: string | null
-  /**
-   * A comma-separated list of the tables whose rows may be hidden by row-level security, or null if there are none. See
-   * `rowSecuritySql`.
-   */
+  /** The tables whose rows may be hidden by row-level security, separated by commas, or null. See `rowSecuritySql`. */
   readonly hidden: string | null
   readonly isFirstLayout: boolean
 }
@@ -58,10 +51,7 @@ function accessSql(schema: string): string {
   ${has('headrace_partition')} and not ${has('headrace_epoch')} as "isFirstLayout", ${rowSecuritySql(schema, allPrivileges)} as hidden`
 }
 
-/**
- * Returns the problem and the remedy to report when Headrace's tables do not exist. The problem text is a sentence
- * without its subject, and must be appended to the name of the database.
- */
+/** `problem` is a sentence without its subject, and must be appended to the name of the database. */
 export function describeMissingTables({ schema, byPath }: TableLocation): { readonly problem: string; readonly remedy: string } {
   if (byPath.length === 0)
     return {
@@ -97,10 +87,7 @@ export class SystemSchema {
     this.#deadlineMs = deadlineMs
   }
 
-  /**
-   * The name of the schema for Headrace's own tables, as set by the `headraceSchema` option or by moving those tables
-   * to another schema.
-   */
+  /** The schema as set by the `headraceSchema` option, or by a move of the tables. */
   get configuredName(): string | undefined {
     return this.#configuredName
   }
@@ -110,24 +97,18 @@ export class SystemSchema {
     return this.#schema
   }
 
-  /** True if it is known which schema contains Headrace's tables. If false, call `resolve` before sending the next statement. */
+  /** If false, call `resolve` before sending the next statement. */
   get isResolved(): boolean {
     return this.#isResolved
   }
 
-  /**
-   * Marks the cached location (the schema) of Headrace's tables as stale. Call this after the tables were created, or
-   * moved to the schema `named`.
-   */
+  /** Call this after the tables were created, or moved to the schema `named`. */
   invalidate(named = this.#configuredName): void {
     this.#configuredName = named
     this.#isResolved = false
   }
 
-  /**
-   * Queries which schema currently contains Headrace's tables, without using the cached location. Throws
-   * 'tables-outdated' if the tables exist in two schemas.
-   */
+  /** Ignores the cached location. Throws 'tables-outdated' if the tables exist in two schemas. */
   async locate(connection: PostgresConnection): Promise<TableLocation> {
     const named = this.#configuredName
     return locationOf(
@@ -168,7 +149,7 @@ export class SystemSchema {
       this.#refusal = null
       this.#isResolved = this.#wasResolved = true
     } catch (error) {
-      // An error with a `cause` came from the database server, and says nothing about whether Headrace's tables are usable.
+      // An error with a `cause` came from the server, and says nothing about whether the tables are usable.
       if (!HeadraceError.is(error) || error.cause !== undefined || !refusalCodes.has(error.code)) throw error
       this.#refusal = this.#wasResolved ? unavailableError(error) : error
       this.#isResolved = false
@@ -198,10 +179,7 @@ export class SystemSchema {
     return values.map((value, index) => (typeof value === 'string' ? this.#encoding.encodeJson(value, backslashAt(index)) : value))
   }
 
-  /**
-   * Translates the error of a statement on Headrace's tables. If a table has disappeared, the error becomes
-   * 'engine-unavailable', so that no command is blamed for the failure.
-   */
+  /** If a table has disappeared, the error becomes 'engine-unavailable', so that no command is blamed for the failure. */
   mapError(error: unknown): unknown {
     if (!isMissing(error) || !this.#wasResolved) return error
     this.#isResolved = false

@@ -5,23 +5,17 @@ import { lockIdOf, lockValues } from '../epoch-locks.ts'
 import type { PipelineStatement } from '../../../connections/postgres/pipeline.ts'
 import { arrayOf, literal } from '../methods/values.ts'
 
-/** Creates a statement without parameters. The same text is sent repeatedly, so it may be cached as a prepared statement. */
+/** For a text that is sent repeatedly, and so may be cached as a prepared statement. */
 export const cachedPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: true, rows: false })
-/** Creates a statement that is not cached as a prepared statement, for example because its text contains literal values. */
+/** For a text that must not be cached, for example because it contains literal values. */
 export const uncachedPart = (text: string): PipelineStatement => ({ text, values: [], cacheable: false, rows: false })
 
-/**
- * Makes the current transaction's commit wait for the disk. Every transaction runs this statement, because a reload of
- * the server configuration also changes `synchronous_commit` in open sessions.
- */
+/** Every transaction runs this, because a reload of the configuration also changes `synchronous_commit` in open sessions. */
 export const syncCommitPart = cachedPart(
   "select set_config('synchronous_commit', coalesce(nullif(current_setting('synchronous_commit'), 'off'), 'on'), true)",
 )
 
-/**
- * Returns the name under which a branch is prepared. The name must be unique in the PostgreSQL cluster. Several
- * databases of one cluster can share a gid, so the participant's name is appended.
- */
+/** The name must be unique in the cluster. Several of its databases can share a gid, so the participant's name is appended. */
 export const preparedName = (gid: string, participant: string): string => `${gid}.${participant}`
 
 export const markerPart = (gid: string, participant: string): PipelineStatement => ({
@@ -38,10 +32,7 @@ export const decisionPart = ({ gid, verdict, participants, decidedAt }: Decision
   rows: false,
 })
 
-/**
- * Builds the SQL that permanently marks a branch as aborted, unless the branch already has a commit marker. The SQL
- * returns the stored marker.
- */
+/** Inserts an 'aborted' marker unless the branch already has a marker, and selects the stored marker. */
 export function markAbortedSql(gid: string, participant: string): string {
   return `insert into headrace.headrace_branch (gid, participant, committed) values ('${gid}', ${literal(participant)}, false) on conflict (gid, participant) do nothing; ${selectMarker(gid, participant)}`
 }
@@ -57,10 +48,7 @@ export const selectMarked = 'select gid from headrace.headrace_branch where gid 
 export const selectMarkers =
   "select gid from headrace.headrace_branch where gid >= $1 and gid < $1 || '~' and participant = $2 and committed limit $3"
 
-/**
- * Implements `Participant.exchange`, which conditionally adds one decision and deletes other decisions and markers. It
- * is a single statement, because a pooler could send a second statement to a different server.
- */
+/** Implements `Participant.exchange` as a single statement, because a pooler could send a second one to a different server. */
 export const exchangePart = ({ needs, adds, drops }: Exchange, participant: string): PipelineStatement => ({
   text: `with found as (select cardinality($1::text[]) = count(*) as whole from (
   select gid from headrace.headrace_branch where gid = any($1::text[]) and participant = $2 and committed
@@ -80,15 +68,15 @@ select whole from found`,
   rows: true,
 })
 
-/** Builds the SQL that inserts a transaction's decision unless a decision already exists. The SQL returns the stored decision. */
+/** The SQL returns the stored decision. */
 export function insertDecisionIfAbsentSql({ gid, verdict, participants, decidedAt }: Decision): string {
   return `insert into headrace.headrace_decision (${decisionColumns}) values ('${gid}', '${verdict}', ${literal(JSON.stringify(participants))}, ${Math.trunc(decidedAt)}) on conflict (gid) do nothing; select ${decisionColumns} from headrace.headrace_decision where gid = '${gid}'`
 }
 
 /**
- * Builds the statements that read the epochs of partitions, and lock them until the transaction ends. The locks are
- * shared, so that several transactions of one owner can run concurrently. A process that raises an epoch either waits
- * for these transactions, or finds them by their owner's advisory lock and terminates them.
+ * Reads the epochs, and locks them until the transaction ends. The locks are shared, so that one owner's transactions
+ * can run concurrently. A process that raises an epoch either waits for these transactions, or finds them by their
+ * owner's advisory lock and terminates them.
  */
 export function lockEpochsParts(epochs: readonly PartitionEpoch[]): PipelineStatement[] {
   return [...new Set(epochs.map(({ deployment }) => deployment))].map((deployment) => {
@@ -109,9 +97,8 @@ order by part for share`,
 }
 
 /**
- * Builds the statement that inserts or raises the stored epochs of partitions. The statement changes one row per
- * partition. If any given epoch is lower than its partition's stored epoch, the statement changes nothing and returns
- * immediately, even if other transactions have locked the rows.
+ * Inserts or raises one row per partition. If any given epoch is lower than the stored one, the statement changes
+ * nothing and returns immediately, even if other transactions have locked the rows.
  */
 export const raiseEpochsPart = (epochs: readonly PartitionEpoch[]): PipelineStatement => ({
   text: `insert into headrace.headrace_epoch as seen (deployment, part, epoch)

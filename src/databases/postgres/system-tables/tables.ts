@@ -63,27 +63,20 @@ export const systemTablesPlacement: TableGroup = {
   option: 'headraceSchema',
 }
 
-/**
- * The required privileges on every Headrace table that may exist. `headrace_partition` exists only in databases that
- * were set up by the first release.
- */
+/** `headrace_partition` exists only in databases that were set up by the first release. */
 export const allPrivileges: Readonly<Record<string, readonly string[]>> = {
   ...tablePrivileges,
   ...homeTablePrivileges,
   headrace_partition: tablePrivileges.headrace_epoch,
 }
 
-/**
- * Returns an SQL expression that is true if `app` has claimed the database, according to the given table of decisions.
- * The expression is null if the table contains no claim.
- */
+/** True in SQL if `app` has claimed the database, and null if the table of decisions contains no claim. */
 export const isClaimedSql = (app: string, decisions: string): string =>
   `(select bool_or(gid = '${claimGidOf(app)}') from ${decisions} where starts_with(gid, '${claimPrefix}'))`
 
 /**
- * Returns PL/pgSQL that sets `is_ours` to whether Headrace's tables in the schema `other` belong to the app, judging by
- * the app that is recorded in `headrace_home` or `headrace_decision`. `is_ours` is null if the ownership cannot be
- * determined.
+ * Returns PL/pgSQL that sets `is_ours` to whether the tables in the schema `other` belong to the app, judging by
+ * `headrace_home` or `headrace_decision`. `is_ours` is null if the ownership cannot be determined.
  */
 const ownershipCheckSql = (app: string | undefined): string =>
   app === undefined
@@ -148,10 +141,7 @@ export interface MigrationOptions extends MigrationAdditions {
   readonly app?: string | undefined
 }
 
-/**
- * Acquires the migration lock. READ COMMITTED isolation ensures that, after waiting for the lock, this transaction sees
- * the changes that another migration has committed.
- */
+/** At READ COMMITTED, the transaction sees the changes of the migration whose lock it has waited for. */
 export const migrationLockSql = `set transaction isolation level read committed; select pg_advisory_xact_lock(${stepLocks.database});`
 
 /**
@@ -173,25 +163,16 @@ export function migrationSql(
   return `begin;\n${transactionSettings.join(';\n')};\n${lockTimeoutSql}${withAppSchema(systemSql + afterSteps, schema)}commit;\n`
 }
 
-/**
- * Builds a script that runs only the upgrade from the table layout of the first release. The app's account can run this
- * script, because it requires only the privilege to create tables.
- */
+/** Runs only the upgrade from the first release. The app's account can do so, because it only creates tables. */
 export const upgradeScript = (schema: string): string =>
   `${migrationLockSql} set local search_path = ${quoteIdentifier(schema)}; do $steps$ begin if ${isFirstLayoutSql} then ${upgradeSql} end if; end $steps$`
 
-/**
- * Builds a script that runs all pending migration steps, but not the app's schema. The account that runs the script
- * must own the tables.
- */
+/** Runs all pending migration steps, but not the app's schema. The account must own the tables. */
 export const stepsScript = (schema: string, lockWaitMs: number): string =>
   `begin; ${migrationLockSql} set local lock_timeout = ${lockWaitMs}; set local search_path = ${quoteIdentifier(schema)};
 ${postgresScript(systemTables, stepLocks.database)}commit;`
 
-/**
- * Builds a script that creates or upgrades the tables of a partition's home. Every role gets the privileges that it has
- * on the same tables in the schema `root`, and the owner of those tables also owns the new ones.
- */
+/** Creates or upgrades the tables of a partition's home. They get the owner and the privileges of the tables in `root`. */
 export const partitionScript = (schema: string, root: string, lockWaitMs: number): string =>
   `begin; ${migrationLockSql} set local lock_timeout = ${lockWaitMs};
 do $schema$ declare headrace_schema text := ${nameLiteral(schema)}; begin

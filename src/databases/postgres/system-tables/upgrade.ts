@@ -12,19 +12,14 @@ import { homeTablePrivilegesV1, homeTablesSql } from './home-tables.ts'
 
 const hasTable = (name: string): string => `exists (select from pg_class where relname = '${name}' and pg_table_is_visible(oid))`
 
-/**
- * An SQL condition that is true if the tables have the layout of the first release. The search path must be set to the
- * schema of the tables.
- */
+/** The search path must be set to the schema of the tables. */
 export const isFirstLayoutSql = `(${hasTable('headrace_partition')} and not ${hasTable('headrace_epoch')})`
 
-/** The privileges that the app's account needs on the tables that the upgrade adds. */
 const addedPrivileges: Readonly<Record<string, readonly string[]>> = {
   headrace_epoch: tablePrivileges.headrace_epoch,
   ...homeTablePrivilegesV1,
 }
 
-/** Upgrading from the first release adds some tables. Returns true if an error message mentions one of them. */
 export const mentionsAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedPrivileges, word))
 
 const grants = Object.entries(addedPrivileges).map(

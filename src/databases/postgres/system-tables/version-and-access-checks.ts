@@ -1,4 +1,4 @@
-/** Checks Headrace's own tables in PostgreSQL, and reports problems with their location, their version and their access privileges. */
+/** Checks the location, the version and the access privileges of Headrace's own tables in PostgreSQL. */
 import type { PostgresConnection } from '../../../connections/postgres/connection.ts'
 import { publicRoles } from '../../../connections/postgres/move-tables.ts'
 import { defaultSchema, inSchema, rowSecurityMessages, type TableLocation } from '../../../connections/postgres/schema.ts'
@@ -19,10 +19,7 @@ export interface CheckContext {
   report(findingName: string, level: Finding['level'], message: string, remedy?: string): void
 }
 
-/**
- * Checks the account's privileges on each table. The tables are found through the catalog, because resolving a
- * schema-qualified name requires the USAGE privilege on the schema.
- */
+/** The tables are found through the catalog, because resolving a qualified name requires USAGE on the schema. */
 const privilegesQuery = `select wanted.name, format('%I.%I', $3::text, wanted.name) as shown, c.oid is not null as present,
   coalesce(has_table_privilege(c.oid, wanted.rights), true) as allowed, has_schema_privilege($3::text, 'create') as may_create
 from unnest($1::text[], $2::text[]) with ordinality as wanted (name, rights, place)
@@ -107,10 +104,7 @@ export async function checkTables(context: CheckContext, asHome: boolean): Promi
     )
 }
 
-/**
- * Reports an error if the app already has a home in the schema `other`. This happens when an account with a different
- * search path did not see that home, and created a second one.
- */
+/** An account with a different search path may have missed the app's home in the schema `other`, and created a second one. */
 async function checkAbandonedTables({ systemSchema, query, report }: CheckContext, schema: string, other: string): Promise<void> {
   if (systemSchema.app === undefined) return
   const [home] = await query(
@@ -156,7 +150,7 @@ async function checkExposure({ systemSchema, query, report }: CheckContext, { sc
   )
 }
 
-/** Builds the GRANT statements for the missing privileges. Tables that lack the same privileges share one statement. */
+/** Tables that lack the same privileges share one GRANT statement. */
 function grantsOf(refused: readonly (readonly [table: string, right: string])[], account: string): string {
   const tables = new Map<string, string[]>()
   for (const table of new Set(refused.map(([name]) => name))) {

@@ -41,8 +41,7 @@ export const tableCatalog: TableCatalog = {
     const primaryKey = primary.map((column) => String(column['name']))
     const isRowid = primary.length === 1 && /^integer$/i.test(String(primary[0]?.['type']))
     const unique = indexes.map(({ partial, parts }) => ({ partial, parts: parseList<[string | null, string]>(parts) }))
-    // Ignore a unique index whose collation differs from its column's collation, because the index and the column disagree about
-    // which values are equal.
+    // Ignore a unique index with another collation than its column, because the two disagree about which values are equal.
     const keys = unique.filter(
       ({ partial, parts }) => !partial && parts.every(([column, collation]) => collations.get(column) === collation),
     )
@@ -199,10 +198,7 @@ const folds = new Map<unknown, (stored: string) => string>([
 /** SQLite converts a larger integer to a double. */
 const int64Rank = (value: NonNull): Rank | null => (Math.abs(Number(value)) < 2 ** 63 ? integerRank(value) : null)
 
-/**
- * Maps a declared column type to a value type, following SQLite's affinity rules:
- * https://www.sqlite.org/datatype3.html#determination_of_column_affinity
- */
+/** Follows SQLite's affinity rules: https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
 function valueTypeOf(type: string, collation: string | undefined, isUtf8: boolean): ValueType {
   const textRank = collation === 'binary' && isUtf8 ? codePointRank : () => null
   // A column with numeric affinity also holds doubles, and text that is no number, such as a date. Text is sorted after numbers.

@@ -11,7 +11,7 @@ import { mentionedIn } from '../../sql/table-schema.ts'
 import { expressionsIn } from './declared-tables.ts'
 import { asciiLowerCase, quoteIdentifier } from '../../../std/text/sql-names.ts'
 
-/** A unique index of a table. Column names are in lower case. */
+/** Column names are in lower case. */
 interface UniqueKey {
   readonly columns: readonly string[]
   /** The collation in which the index compares each column. It may differ from the column's own collation. */
@@ -32,7 +32,7 @@ export interface TableKeyInfo {
   readonly defaults: ReadonlyMap<string, string>
   /** Returns true if a check may read the column, directly or through a generated column. */
   isChecked(column: string): boolean
-  /** The SQLite file's `schema_version` at the time when the table's keys were read. */
+  /** The file's `schema_version` when the keys were read. */
   readonly version: unknown
 }
 
@@ -51,7 +51,6 @@ const triggersQuery = "select 1 from sqlite_master where type = 'trigger' and tb
  */
 const wherePattern = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|\b(where)\b/gi
 
-/** The maximum number of cached tables. An app normally has fewer tables than this. */
 const tablesMax = 1_000
 
 export class TableKeys {
@@ -62,7 +61,7 @@ export class TableKeys {
     this.#query = query
   }
 
-  /** Returns the table's current primary key and unique indexes. Reads them again if the schema has changed since they were cached. */
+  /** Reads the keys again if the schema has changed since they were cached. */
   get(table: string): TableKeyInfo {
     const cached = this.#cache.get(table)
     const version = this.#query('pragma schema_version', [])[0]?.['schema_version']
@@ -91,20 +90,14 @@ export class TableKeys {
   }
 }
 
-/**
- * Returns the predicates of the partial unique indexes on the `key` columns. Returns an empty list if the primary key
- * or a non-partial unique index has the same columns.
- */
+/** Returns an empty list if the primary key or a non-partial unique index has the `key` columns. */
 export function predicatesOf({ primary, unique }: TableKeyInfo, key: readonly string[]): readonly string[] {
   if (areSame(primary, key)) return []
   const predicates = unique.filter(({ columns }) => areSame(columns, key)).map(({ predicate }) => predicate)
   return predicates.every((each) => each !== null) ? predicates : []
 }
 
-/**
- * Returns the collation of each `key` column in the unique index on these columns. Returns null if there is no such
- * index, or if several such indexes have different collations.
- */
+/** Returns null if the `key` columns have no unique index, or several with different collations. */
 export function collationsOf({ primary, unique }: TableKeyInfo, key: readonly string[]): readonly string[] | null {
   const [first, ...others] = unique
     .filter(({ columns }) => areSame(columns, key))
@@ -117,7 +110,7 @@ export function collationsOf({ primary, unique }: TableKeyInfo, key: readonly st
 const areSame = (columns: readonly string[], key: readonly string[]): boolean =>
   columns.length === key.length && key.every((column) => columns.includes(asciiLowerCase(column)))
 
-/** Returns the WHERE clause of a CREATE INDEX statement. A line break is appended, because the clause may end in a line comment. */
+/** A line break is appended, because the WHERE clause may end in a line comment. */
 function predicateOf(createIndex: string): string {
   const word = [...createIndex.matchAll(wherePattern)].find(([, where]) => where !== undefined)
   return `${createIndex.slice(word?.index)}\n`

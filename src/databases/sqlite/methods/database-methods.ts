@@ -41,14 +41,12 @@ import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-key
 import { WholeReal, withTimeValues } from '../catalog/time-defaults.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
-/** A call of a database method, with its row arguments in the form of `PackedRows`. */
 export type PackedCall = MethodCall<PackedRows>
 
-/** The maximum number of cached prepared statements per connection. The least recently used statement is evicted first. */
 const statementsMax = 256
-/** The allowed sizes of a multi-row INSERT statement, in rows. Leftover rows that do not fill a statement use the next smaller size. */
+/** The numbers of rows that an INSERT may have. Leftover rows use the next smaller size. */
 const insertSizes = [32, 8, 1]
-/** The maximum number of parameters in a multi-row INSERT, so a wide table gets fewer rows per statement. SQLite's own limit is 32,766. */
+/** A wide table gets fewer rows per INSERT. SQLite's own limit is 32,766. */
 const parametersMax = 4_096
 
 const refusedStatement =
@@ -70,10 +68,7 @@ export class DatabaseMethods {
   readonly #names: IdentifierQuoter
   readonly #database: DatabaseSyncInstance
   readonly #statements = new Map<string, StatementSyncInstance>()
-  /**
-   * Caches which parameters of an app's statement are arithmetic operands. Only statements that have received an
-   * integer beyond 32 bits have an entry.
-   */
+  /** Which parameters of an app's statement are arithmetic operands. Cached once it has received an integer beyond 32 bits. */
   readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
   readonly #legacyKeys: LegacyKeys
   readonly #keys: TableKeys
@@ -100,7 +95,7 @@ export class DatabaseMethods {
     this.#withTimes = (rows) => withTimeValues(rows, queryWith(exactRows))
   }
 
-  /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
+  /** Returns the rows for a read, and the number of changed rows for a write. */
   run(call: PackedCall): PackedRows | number {
     switch (call.method) {
       case 'sql':
@@ -207,7 +202,7 @@ export class DatabaseMethods {
       )
     const json = asJson(values, column)
     if (json === null) return this.#selectByKeys(table, keys, options)
-    // The unary plus removes the affinity of the json_each values, so that SQLite applies the affinity of the compared column to them.
+    // The unary plus removes the affinity of the json_each values, so that the column's affinity applies to them.
     return this.#withStatement(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
       rowsOf(this.#database, statement, [json]),
     )
@@ -325,10 +320,7 @@ export class DatabaseMethods {
     return this.#runForEachRow(text, [...others, ...key], this.#legacyKeys.forLookup(table, key, rows))
   }
 
-  /**
-   * Upserts the rows in the given order. A row that conflicts with an earlier row of the same statement sees what the
-   * earlier row has written.
-   */
+  /** A row that conflicts with an earlier row of the same statement sees what the earlier row has written. */
   #upsertMany(table: string, key: readonly string[], given: PackedRows, options: InternalUpsertOptions): PackedRows | number {
     const { add = [], returning } = options
     const keys = this.#keys.get(table)
@@ -434,8 +426,7 @@ export class DatabaseMethods {
       positions.push(position)
       written.set(same, { row, places: positions })
     }
-    // RETURNING does not see what AFTER triggers write, so read the rows again. In SQLite, only an AFTER trigger can set a column
-    // of the written row.
+    // RETURNING does not see what AFTER triggers write, and only those can set a column of the written row. So read again.
     if (hasTriggers && identity.length > 0) {
       const rereadSql = `select ${selected} from ${this.#names.table(table)} where ${identity.map((column) => `${column} = ?`).join(' and ')}`
       for (const each of written.values()) {
@@ -447,7 +438,7 @@ export class DatabaseMethods {
     return { columns: [...wanted, positionsColumn], values: returnedValues, isUniform }
   }
 
-  /** If a check refuses a chunk, `retry` gets the range of the chunk's values, and returns the number of rows that it has changed. */
+  /** If a check refuses a chunk, `retry` gets the range of its values, and returns the number of changed rows. */
   #insertInChunks(head: string, rows: PackedRows, tail: string, retry?: (from: number, to: number) => number): number {
     const { columns, values } = rows
     const one = `(${columns.map(() => '?').join(', ')})`
@@ -551,7 +542,7 @@ function withoutGenerated({ generated }: TableKeyInfo, rows: PackedRows, key: re
 
 const limitOf = ({ limit }: InternalSelectOptions): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)
 
-/** Returns true if the text contains at most one statement. SQLite would run only the first statement, and silently ignore the rest. */
+/** SQLite would run only the first of several statements, and silently ignore the rest. */
 function isOneStatement(text: string): boolean {
   if (!text.includes(';')) return true
   for (const match of text.matchAll(semicolons)) {
@@ -560,10 +551,7 @@ function isOneStatement(text: string): boolean {
   return true
 }
 
-/**
- * Converts a value to a parameter for the driver. Throws for a value that the driver would silently change: the driver
- * truncates a string at a zero character, and binds NaN as null.
- */
+/** Throws for a value that the driver would silently change: it cuts a string at a zero character, and binds NaN as null. */
 function toParameter(value: SqlValue | undefined, column: string): BindValue {
   switch (typeof value) {
     case 'string':
@@ -590,10 +578,7 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
   }
 }
 
-/**
- * Returns the values as a JSON array, or null if JSON cannot represent them exactly. That is the case for bytes, and
- * for doubles, whose digits would be rounded.
- */
+/** Returns null if JSON cannot represent the values exactly, as with bytes, and doubles, whose digits would be rounded. */
 function asJson(values: PackedRows['values'], column: string): string | null {
   const plain: BindValue[] = []
   for (const each of values) {
@@ -606,10 +591,7 @@ function asJson(values: PackedRows['values'], column: string): string | null {
   return JSON.stringify(plain)
 }
 
-/**
- * Runs a statement that returns at most one row, and returns that row's values or null. Uses the driver's `get`,
- * because its errors have a result code and the errors of `all` do not.
- */
+/** Uses the driver's `get`, because its errors have a result code and the errors of `all` do not. */
 function singleRow(statement: StatementSyncInstance, parameters: readonly BindValue[]): SqlValue[] | null {
   statement.setReadBigInts(true)
   try {

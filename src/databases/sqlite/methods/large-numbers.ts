@@ -18,10 +18,7 @@ export const isLargeInteger = (value: SqlValue | undefined): value is number =>
 
 export const quotedOrComment = /('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|--[^\n]*|\/\*[\s\S]*?\*\//g
 
-/**
- * Takes the SQL text around a statement's parameters. Returns, for each parameter, whether it is next to one of the
- * operators + - * or /. Parentheses that enclose only the parameter are ignored.
- */
+/** Returns, for each parameter, whether it is next to + - * or /. Parentheses that enclose only the parameter are ignored. */
 export function findArithmeticOperands(parts: readonly string[]): boolean[] {
   const bare = parts.map((part) => part.replace(quotedOrComment, (_, quoted) => (quoted === undefined ? '' : '_')).replace(/\s/g, ''))
   return bare.slice(1).map((after, index) => {
@@ -34,7 +31,7 @@ export function findArithmeticOperands(parts: readonly string[]): boolean[] {
 
 type Values = readonly (SqlValue | undefined)[]
 
-/** The text columns of a table, and the unique keys that include them. Column names are in lower case. */
+/** Column names are in lower case. */
 interface TextKeyInfo {
   /** The columns with TEXT affinity, in which SQLite converts a number to text. */
   readonly textColumns: ReadonlySet<string>
@@ -45,19 +42,15 @@ interface TextKeyInfo {
 const columnsQuery = 'select lower(name) as name, type from pragma_table_xinfo(?)'
 const keysQuery = `select json_group_array(lower(part.name)) as names
 from pragma_index_list(?) as list, pragma_index_info(list.name) as part where list."unique" group by list.name`
-/** Matches the declared column types that have TEXT affinity. See https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
+/** See https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
 const textAffinity = /^(?!.*int).*(?:char|clob|text)/is
 
-/** The maximum number of cached tables. An app normally has fewer tables than this. */
 const tablesMax = 1_000
 
 /** The warnings that this thread has already emitted, so that each column is reported only once. */
 const warned = new Set<string>()
 
-/**
- * Rewrites large integer keys in the rows of a call to their legacy spelling (such as '4915112345678.0') if an earlier
- * release stored them that way.
- */
+/** Rewrites the large integer keys of a call to their legacy spelling, if they are stored that way. */
 export class LegacyKeys {
   readonly #name: string
   readonly #names: IdentifierQuoter
@@ -70,11 +63,7 @@ export class LegacyKeys {
     this.#query = query
   }
 
-  /**
-   * Rewrites the key values for a database method that finds rows by `keyColumns`. Earlier releases stored a large
-   * integer in a text column with a trailing '.0'. The rewritten keys find rows in both the old and the current form.
-   * If the columns form a unique key, only one form is used, preferably the current one.
-   */
+  /** The rewritten keys find rows in both spellings. For a unique key, only one is used, preferably the current one. */
   forLookup(table: string, keyColumns: readonly string[], rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
     if (info === null) return rows
@@ -83,21 +72,13 @@ export class LegacyKeys {
     return this.#applyLegacySpelling(table, info, key, rows, isUnique)
   }
 
-  /**
-   * Rewrites the key values of rows that a database method may insert, to match the form in which they are already
-   * stored. Earlier releases stored a large integer in a text column with a trailing '.0', and a new row with the same
-   * integer must still conflict with the stored row on every unique key.
-   */
+  /** Uses the stored spelling, so that a new row still conflicts with the stored row on every unique key. */
   forInsert(table: string, rows: PackedRows): PackedRows {
     const info = this.#tableFor(table, rows)
     return info === null ? rows : info.keys.reduce((spelled, key) => this.#applyLegacySpelling(table, info, key, spelled, true), rows)
   }
 
-  /**
-   * Returns the table's text columns, and the unique keys that include them. These are needed to find large integers
-   * that earlier releases stored in a text column with a trailing '.0'. Returns null if the given rows cannot match
-   * such a stored value.
-   */
+  /** Returns null if the rows cannot match a value in the legacy spelling. */
   #tableFor(table: string, rows: PackedRows): TextKeyInfo | null {
     if (!rows.isUniform || !rows.values.some(isLargeInteger)) return null
     const info = this.#tables.get(table) ?? this.#read(table)
@@ -127,9 +108,8 @@ export class LegacyKeys {
     const spellings = columns.map((column, index) => {
       if (!textColumns.has(column) || !key.includes(column)) return null
       const numbers = rows.values.filter((value, at) => at % width === index && isLargeInteger(value))
-      // Earlier releases stored large numbers in text columns in a different format. Search the table here for that format, but
-      // only for a single-column key. A column of a composite key may not be the first column of any index, so searching it would
-      // scan the whole table.
+      // Search the table here only for a single-column key. A column of a composite key may not be the first column of
+      // any index, so searching it would scan the whole table.
       return this.#legacySpellings(numbers, key.length === 1 ? { table, column } : null)
     })
     if (spellings.every((each) => each === null)) return rows
@@ -157,10 +137,7 @@ export class LegacyKeys {
     return { ...rows, values }
   }
 
-  /**
-   * Maps each number to its legacy spelling: the text that earlier releases stored for it, such as '4915112345678.0'.
-   * If `scope` is set, includes only the spellings that exist in that column. Returns null if the map would be empty.
-   */
+  /** If `scope` is set, includes only the spellings that exist in that column. Returns null if the map would be empty. */
   #legacySpellings(numbers: Values, scope: { table: string; column: string } | null): ReadonlyMap<unknown, SqlValue | undefined> | null {
     if (numbers.length === 0) return null
     let text =

@@ -57,7 +57,7 @@ export function positionalResultOf(
   }
 }
 
-/** Uses the driver's `run`. Unlike the errors of `all`, its errors have a result code, even if the error aborts the transaction. */
+/** Unlike the errors of the driver's `all`, those of `run` have a result code, even if they abort the transaction. */
 function runWrite(statement: StatementSyncInstance, parameters: readonly BindValue[]): SqliteOrmResult {
   statement.setReadBigInts(true)
   try {

@@ -11,13 +11,12 @@ import type { Row, SqlValue } from '../../contract.ts'
 
 export type BindValue = string | number | bigint | null | Uint8Array
 
-/** Matches a semicolon that ends a statement. It also matches quoted text and comments, so that semicolons inside them are skipped. */
+/** Matches a semicolon that ends a statement. Quoted text and comments match too, to skip the semicolons inside them. */
 export const semicolons = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
 
 /**
- * Returns all rows of a statement. If the statement fails, it is run again with a driver method whose errors have a
- * SQLite result code. Repeating a write is safe only inside a transaction, where the caller rolls back everything that
- * a failed statement has written.
+ * A failed statement is run again with a driver method whose errors have a SQLite result code. Repeating a write is
+ * safe only inside a transaction, where the caller rolls back everything that a failed statement has written.
  *
  * The database file is treated as corrupt only if a result code says so. If the second run yields no code, the error
  * counts as a failure of this statement alone. Overlooking corruption in this way cannot cause a corrupt page to be

@@ -21,7 +21,7 @@ export class DecisionTable {
     this.#table = table
   }
 
-  /** Inserts a decision. The caller must have checked, in the same transaction, that no decision exists for this gid. */
+  /** The caller must have checked, in the same transaction, that no decision exists for this gid. */
   insert({ gid, verdict, participants, decidedAt }: Decision): void {
     this.#statements
       .statement(`insert into ${this.#table} (gid, verdict, participants, decided_at) values (?, ?, ?, ?)`)

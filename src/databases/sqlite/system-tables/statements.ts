@@ -12,7 +12,7 @@ import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-cont
 import { branchEndOf, epochOutdatedError } from '../../sql/system-tables.ts'
 import { DecisionTable, type Statements } from './decision-table.ts'
 
-/** Caches the prepared statements of a connection by their SQL text. The cache needs no size limit, because there are only a few texts. */
+/** The cache needs no size limit, because there are only a few texts. */
 class StatementCache implements Statements {
   readonly #database: DatabaseSyncInstance
   readonly #statements = new Map<string, StatementSyncInstance>()
@@ -30,7 +30,7 @@ class StatementCache implements Statements {
   }
 }
 
-/** Reads and writes the marker, decision and epoch tables on one connection. Methods that write must be called inside a transaction. */
+/** Methods that write must be called inside a transaction. */
 export class SystemTableStatements {
   readonly #name: string
   readonly #statements: StatementCache
@@ -48,7 +48,7 @@ export class SystemTableStatements {
     return branchEndOf(select.get(gid, this.#name) as Row | undefined)
   }
 
-  /** Inserts the marker that records how the branch ended. Throws 'gid-taken' if the marker already exists. */
+  /** Throws 'gid-taken' if the marker already exists. */
   mark(gid: string, end: BranchEnd): void {
     const { changes } = this.#statements
       .statement('insert into headrace_branch (gid, participant, committed, at) values (?, ?, ?, unixepoch()) on conflict do nothing')
@@ -64,7 +64,7 @@ export class SystemTableStatements {
     return this.#decisions.list(prefix, limit)
   }
 
-  /** Stores the decision. Throws 'gid-taken' if the transaction already has a decision. */
+  /** Throws 'gid-taken' if the transaction already has a decision. */
   decide(decision: Decision): void {
     if (this.#decisions.find(decision.gid) !== null) throw this.#gidTakenError(decision.gid, 'decision')
     this.#decisions.insert(decision)
@@ -77,10 +77,7 @@ export class SystemTableStatements {
       .run(this.#name, JSON.stringify(gids))
   }
 
-  /**
-   * Raises each stored epoch to the requested value. If any stored epoch is higher than requested, throws
-   * 'epoch-outdated' and changes nothing.
-   */
+  /** If any stored epoch is higher than requested, throws 'epoch-outdated' and changes nothing. */
   raiseEpochs(epochs: readonly PartitionEpoch[]): void {
     const find = this.#statements.statement('select epoch from headrace_epoch where deployment = ? and part = ?')
     for (const requested of epochs) {

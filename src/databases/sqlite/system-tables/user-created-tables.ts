@@ -12,10 +12,7 @@ import { barrierTables, sagaTables } from '../../../connections/user-tables/saga
 
 const userCreatedTables = [inboxTables, outboxTables, sagaTables, barrierTables, fenceTables].map(({ sqlite }) => sqlite)
 
-/**
- * Runs the missing migration steps. Must be called after the user's schema has been applied. Throws 'tables-outdated'
- * if the tables have a newer version, and passes on SQLite's errors.
- */
+/** Call this after the user's schema has been applied. Throws 'tables-outdated' for a newer version, or SQLite's error. */
 export function upgradeUserCreatedTables(name: string, database: DatabaseSyncInstance): void {
   for (const tables of userCreatedTables)
     if (hasTables(database, tables) && sqliteVersion(database, tables) !== lastVersion(tables))
