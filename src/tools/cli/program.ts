@@ -1,7 +1,7 @@
 /** The command line. Each subcommand has its own folder, in which `command.ts` defines its flags. */
 import { Command, CommanderError } from 'commander'
 import { flushAndExit, reportError } from './shell/subcommand-runner.ts'
-import { CliError, exitCodes, exitCodesHelp } from './shell/exit-codes.ts'
+import { exitCodes, exitCodesHelp, usageError } from './shell/exit-codes.ts'
 import { withProgramArguments } from './run/program-arguments.ts'
 import { version } from '../../process/package-info.ts'
 import { createTerminal, ignoreBrokenPipes, withTimes } from './shell/terminal.ts'
@@ -92,7 +92,7 @@ try {
   const hint = `${suggestionText}See ${commandPath()} --help.`
   const terminal = createTerminal(asJson)
   const logs = ['start', 'run', 'balance'].includes(commandName)
-  await flushAndExit(reportError(logs ? withTimes(terminal) : terminal, new CliError(exitCodes.usage, 'usage', message, hint)))
+  await flushAndExit(reportError(logs ? withTimes(terminal) : terminal, usageError(message, hint)))
 }
 
 /** Returns the leading words of the command line that name a valid command, such as `headrace dlq show`. */

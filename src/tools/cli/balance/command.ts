@@ -4,7 +4,7 @@ import type { Algorithm } from '../../../components/balance/contract.ts'
 import type { BalanceOptions } from '../../../components/balance/start.ts'
 import { aborted, timedOut, withAbort, withTimeout } from '../../../std/async/timeout.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
-import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { exitCodes, exitCodesHelp, usageError } from '../shell/exit-codes.ts'
 import { parseAddress, integerParser } from '../shell/flags.ts'
 import { printProblem, formatTable, type Terminal } from '../shell/terminal.ts'
 
@@ -117,10 +117,10 @@ async function balance(terminal: Terminal, flags: Flags): Promise<number> {
 
 function toBalanceOptions(terminal: Terminal, flags: Flags): BalanceOptions {
   const { with: program, node: nodes = [], socket, include, config, print } = flags
-  const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
-  if (nodes.length === 0 && print !== true) throw usage('No node was specified.', 'Specify at least one: --node http://10.0.0.5:8080')
-  if (socket !== undefined && program !== 'haproxy') throw usage('--socket is for HAProxy.', 'To update a running nginx, use --include.')
-  if (include !== undefined && program !== 'nginx') throw usage('--include is for nginx.', 'Add --with nginx.')
+  if (nodes.length === 0 && print !== true) throw usageError('No node was specified.', 'Specify at least one: --node http://10.0.0.5:8080')
+  if (socket !== undefined && program !== 'haproxy')
+    throw usageError('--socket is for HAProxy.', 'To update a running nginx, use --include.')
+  if (include !== undefined && program !== 'nginx') throw usageError('--include is for nginx.', 'Add --with nginx.')
   return {
     program,
     nodes,

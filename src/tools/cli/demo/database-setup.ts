@@ -14,7 +14,7 @@ import { startMariadb } from '../../dev-servers/mariadb.ts'
 import { startPostgres } from '../../dev-servers/postgres.ts'
 import type { Server } from '../../dev-servers/server-process.ts'
 import { connectionsFor } from '../../../home/node-connections.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { mainFile } from '../../../process/package-info.ts'
 import { type ReadRows, querySqliteFile, queryServer, type SaleDatabase } from './read-sale-state.ts'
 import type { Killable } from './node-killer.ts'
@@ -80,8 +80,7 @@ export function allowsPartitions(spec: string): boolean {
  */
 export async function setUpDatabases(spec: string | undefined, { app, dataDir, nodes, partitions }: SetupOptions): Promise<DatabaseSetup> {
   const names = parseNames(spec)
-  if (names.length > databasesMax)
-    throw new CliError(exitCodes.usage, 'usage', `The sale has three databases, but --databases lists ${names.length}.`)
+  if (names.length > databasesMax) throw usageError(`The sale has three databases, but --databases lists ${names.length}.`)
   const opened: DatabaseLocation[] = []
   const close = async (): Promise<void> => {
     await Promise.all(opened.map(async ({ server }) => server?.stop()))
@@ -131,9 +130,7 @@ async function openLocation(name: string, partitions: number): Promise<DatabaseL
     return { name: new URL(url).host, url, server: null }
   }
   if (!isServerKind(name))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       // The message omits the value, because it may be a URL with a password.
       '--databases has an unknown value.',
       'Specify sqlite, postgres, mariadb or a URL: postgres://… or mysql://…',

@@ -4,7 +4,7 @@
  * the databases, and verifies the results.
  */
 import { createRandom } from '../../../std/random.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import type { CompletedJob } from '../load/response.ts'
 import { type LoadResult, runLoad } from '../load/load-generator.ts'
 import { bulkSender, type Sender, singleSender } from '../load/request-senders.ts'
@@ -234,37 +234,26 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
  */
 function validateOptions(options: FlashSaleOptions): void {
   if (options.databaseKills > 0 && !startsServers(options.databases))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       '--kill-databases needs a database server that the demo started.',
       'Let the demo start its own: --databases postgres,mariadb',
     )
   if (options.queueKills > 0 && !startsQueueServer(options.queue))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
-      '--kill-queue needs a queue server that the demo started.',
-      'Let the demo start its own: --queue rabbitmq',
-    )
+    throw usageError('--kill-queue needs a queue server that the demo started.', 'Let the demo start its own: --queue rabbitmq')
   if (options.partitions > 1 && !allowsPartitions(options.databases))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       'The partitions of the sale share the wallets, so they need one PostgreSQL database. They cannot use SQLite, MariaDB or several databases.',
       'Pass --databases postgres, or one URL of a PostgreSQL database.',
     )
   if (options.partitions > 1 && options.queue !== undefined)
-    throw new CliError(exitCodes.usage, 'usage', 'Partitions cannot be combined with a queue.', 'Remove --queue or --partitions.')
+    throw usageError('Partitions cannot be combined with a queue.', 'Remove --queue or --partitions.')
   if (options.nodes > 1 && !allowsSeveralNodes(options.databases))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       'Several nodes need a PostgreSQL database, and cannot share a SQLite file.',
       'Pass --databases postgres or --databases postgres,mariadb.',
     )
   if (options.rollingRestart && options.nodes === 1)
-    throw new CliError(exitCodes.usage, 'usage', 'A rolling restart needs several nodes.', 'Add --nodes, such as --nodes 3.')
+    throw usageError('A rolling restart needs several nodes.', 'Add --nodes, such as --nodes 3.')
 }
 
 /** Creates the initial stock and wallet balances. They are sent as NDJSON, through the same write path as the orders. */

@@ -8,7 +8,7 @@ import { programMissing } from '../../dev-servers/binaries.ts'
 import { startPostgres } from '../../dev-servers/postgres.ts'
 import { startRabbitmq } from '../../dev-servers/rabbitmq.ts'
 import { join } from 'node:path'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { asKillable } from './database-setup.ts'
 import type { QueueSetup } from './queue-contract.ts'
 
@@ -28,9 +28,7 @@ export async function setUpQueue(spec: string | undefined, dataDir: string): Pro
   if (spec === 'kafka') return (await import('./kafka-orders.ts')).setUpKafka()
   if (/^(postgres|postgresql|amqp|amqps):\/\//.test(spec)) return { url: spec, description: new URL(spec).host, server: null, close }
   if (!isServerKind(spec))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       // The message omits the value, because it may be a URL with a password.
       '--queue has an unknown value.',
       'Specify sqlite, postgres, rabbitmq, kafka or a URL: amqp://… or postgres://…',

@@ -17,7 +17,7 @@ import {
   type Page,
 } from '../../../link/dead-letters/inspect.ts'
 import { localDeadLetters } from '../shell/home-reader.ts'
-import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, exitCodesHelp, usageError } from '../shell/exit-codes.ts'
 import { substituteKeyOf } from '../../../home/follow-up-contract.ts'
 import { causeFields, printFields, printLines, printValue } from '../shell/details.ts'
 import { integerParser } from '../shell/flags.ts'
@@ -129,8 +129,7 @@ function addSourceOptions(command: Command): Command {
 
 function parsePosition(text: string): number {
   const value = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN
-  if (!Number.isSafeInteger(value))
-    throw new CliError(exitCodes.usage, 'usage', `'${text}' is not a position.`, 'headrace dlq ls shows the positions.')
+  if (!Number.isSafeInteger(value)) throw usageError(`'${text}' is not a position.`, 'headrace dlq ls shows the positions.')
   return value
 }
 
@@ -258,15 +257,14 @@ function redriveEffect({ followUp }: DeadLetterDocument): string | undefined {
 }
 
 async function redrive(terminal: Terminal, options: Options, positions: readonly number[]): Promise<number> {
-  const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   const filter = formatFilter(options)
   if (positions.length > 0) {
     if (options.all === true || filter !== '')
-      throw usage('Positions cannot be combined with --all or a filter.', 'Pass either positions or --all.')
+      throw usageError('Positions cannot be combined with --all or a filter.', 'Pass either positions or --all.')
     return redriveOrDrop(terminal, options, 'redrive', positions)
   }
   if (options.all !== true)
-    throw usage(
+    throw usageError(
       'No dead letters were specified.',
       `Pass their positions, or redrive all of them: ${`headrace dlq redrive --all ${filter}`.trimEnd()}`,
     )

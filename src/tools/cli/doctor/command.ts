@@ -14,7 +14,7 @@ import { checkFileSystem, checkFolder, checkSpace, nearestExistingFolder, checkS
 import { checkDatabases, checkOwner, checkPrivacy, readContents } from './databases.ts'
 import { checkBacklog, checkClock, checkMemory, checkNode, checkOpenFiles, checkSqlite, readClock } from './machine.ts'
 import { examineNode } from './running-node.ts'
-import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { exitCodes, exitCodesHelp, usageError } from '../shell/exit-codes.ts'
 import { parseAddress, dataOption } from '../shell/flags.ts'
 import { defaultUrl } from '../shell/node-requests.ts'
 import { requireReadableData } from '../shell/file-permissions.ts'
@@ -87,7 +87,7 @@ function urlFromEnvironment(): string {
   try {
     return parseAddress(process.env['HEADRACE_URL'] || defaultUrl)
   } catch (error) {
-    throw new CliError(exitCodes.usage, 'usage', `HEADRACE_URL is not valid. ${errorMessage(error)}`)
+    throw usageError(`HEADRACE_URL is not valid. ${errorMessage(error)}`)
   }
 }
 

@@ -10,7 +10,7 @@ import type { Random } from '../../../std/random.ts'
 import { isThenable } from '../../../std/async/thenable.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { importFile } from '../../../process/app-file.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 
 /** Returns the input of command `index` as JSON text, or null if there are no more inputs. */
 export type NextInput = (index: number) => string | null | Promise<string | null>
@@ -31,9 +31,7 @@ export interface InputFlags {
 export async function openInputs({ input, generator, from }: InputFlags, random: Random): Promise<NextInput> {
   const sourceCount = [input, generator, from].filter((source) => source !== undefined).length
   if (sourceCount !== 1)
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       sourceCount === 0 ? 'No source of inputs was specified.' : 'More than one source of inputs was specified.',
       'Pass exactly one of --input, --generator and --from.',
     )

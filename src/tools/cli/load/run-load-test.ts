@@ -4,7 +4,7 @@ import { type OldLoadFlags, withoutOldLoadFlags } from '../../../deprecated/cli/
 import { formatCount, formatDuration, pluralize } from '../../../std/text/format.ts'
 import { createRandom, type Random } from '../../../std/random.ts'
 import { interruption } from '../shell/shutdown-signals.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { exitCodes, usageError } from '../shell/exit-codes.ts'
 import type { HeaderFields } from '../shell/flags.ts'
 import { showProgress } from '../shell/progress.ts'
 import { refuseTenant } from '../shell/node-requests.ts'
@@ -213,15 +213,14 @@ function printResults(terminal: Terminal, options: LoadFlags, run: FinishedRun):
 }
 
 function parseMix({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, command: string | null): RequestMix {
-  const usage = (message: string, hint: string): CliError => new CliError(exitCodes.usage, 'usage', message, hint)
   if (command === null && query === undefined)
-    throw usage('No command or query was specified.', 'Specify a command, such as order.buy, or --query stock.left.')
+    throw usageError('No command or query was specified.', 'Specify a command, such as order.buy, or --query stock.left.')
   if (query === undefined && (queryInput ?? queriesPerCommand) !== undefined)
-    throw usage('--query-input and --queries-per-command need a query.', 'Specify one, such as --query stock.left.')
+    throw usageError('--query-input and --queries-per-command need a query.', 'Specify one, such as --query stock.left.')
   if (query !== undefined && bulk !== undefined)
-    throw usage('--bulk and --query cannot be combined.', 'Queries are sent one at a time. Run two loads in parallel.')
+    throw usageError('--bulk and --query cannot be combined.', 'Queries are sent one at a time. Run two loads in parallel.')
   if (command === null && queriesPerCommand !== undefined)
-    throw usage('--queries-per-command needs a command.', 'Specify one, such as order.buy.')
+    throw usageError('--queries-per-command needs a command.', 'Specify one, such as order.buy.')
   return { command, query: query ?? null, perCommand: query === undefined || command === null ? 0 : (queriesPerCommand ?? 1) }
 }
 
@@ -232,7 +231,7 @@ function parseMix({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, com
 async function openQueryInputs(options: LoadFlags, { command }: RequestMix, random: Random): Promise<NextInput> {
   if (options.queryInput !== undefined) return expressionInputs('--query-input', options.queryInput, random)
   if (command !== null && options.from !== undefined)
-    throw new CliError(exitCodes.usage, 'usage', '--from supplies inputs for the commands only, not for the queries.', 'Add --query-input.')
+    throw usageError('--from supplies inputs for the commands only, not for the queries.', 'Add --query-input.')
   return openInputs(options, random)
 }
 

@@ -14,7 +14,7 @@ import { sharedLocks } from '../../../components/lock/postgres/sql.ts'
 import { sharedQueueTables } from '../../../components/queue/postgres/sql.ts'
 import { pluralize } from '../../../std/text/format.ts'
 import { confirmAction } from '../shell/confirm.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { exitCodes, usageError } from '../shell/exit-codes.ts'
 import { homeNamesOf, homeOptionsOf, withChosenHome } from '../shell/app-home.ts'
 import { addressOf, selectParticipants, resolveDatabases } from '../shell/database-arguments.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
@@ -65,9 +65,7 @@ export async function migrate(terminal: Terminal, flags: MigrateFlags, file: str
     (handle.shards ?? [handle]).map((each, index) => ({ handle: each, shard: handle.shards && index })),
   )
   if (flags.print === true && (targets.length > chosen.length || (hasPartitions && chosen.length > 0)))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       '--print cannot be used with partitions, because their SQL depends on the layout that the database stores.',
       'Run headrace migrate without --print. To use a privileged account, add --url NAME=env:ADMIN_URL.',
     )

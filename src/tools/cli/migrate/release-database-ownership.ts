@@ -10,7 +10,7 @@ import { claimGidOf } from '../../../databases/sql/ownership-claim-key.ts'
 import { isOnServer, otherServersOf } from '../../../home/file-locations.ts'
 import { deploymentOf } from '../../../home/servers/recovery.ts'
 import { confirmAction } from '../shell/confirm.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { selectParticipants, resolveDatabases } from '../shell/database-arguments.ts'
 import type { Terminal } from '../shell/terminal.ts'
 
@@ -44,11 +44,9 @@ const warning = [
 /** Runs `headrace migrate --release`, and resolves with the exit code. */
 export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
   const { app, participants } = await resolveDatabases(file, flags.url)
-  if (app === null) throw new CliError(exitCodes.usage, 'usage', '--release needs the app file.', 'headrace migrate app.ts --release')
+  if (app === null) throw usageError('--release needs the app file.', 'headrace migrate app.ts --release')
   if (participants.some(({ shards }) => shards !== undefined))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       '--release cannot be used with shards, because each shard is its own home.',
       'Restore a lost shard from its backup. See docs/operate/shards.md.',
     )

@@ -8,7 +8,7 @@ import { basename, join, relative, resolve } from 'node:path'
 import { packageRoot, version } from '../../../process/package-info.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { shellWord } from '../../../std/text/shell-quoting.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 
 export interface ProjectFlags {
@@ -127,16 +127,15 @@ function buildPackageJson(name: string, database: ProjectFlags['database'], ownP
 }
 
 function requireEmptyFolder(folder: string): void {
-  const usageError = (reason: string): CliError =>
-    new CliError(exitCodes.usage, 'usage', `${folder} ${reason}.`, 'Specify a new or empty directory.')
+  const unusable = (reason: string): CliError => usageError(`${folder} ${reason}.`, 'Specify a new or empty directory.')
   let entries: string[]
   try {
     mkdirSync(folder, { recursive: true })
     entries = readdirSync(folder).filter((file) => !ignoredEntries.has(file))
   } catch (error) {
-    throw usageError((error as NodeJS.ErrnoException).code === 'EEXIST' ? 'is a file' : `cannot be created (${errorMessage(error)})`)
+    throw unusable((error as NodeJS.ErrnoException).code === 'EEXIST' ? 'is a file' : `cannot be created (${errorMessage(error)})`)
   }
-  if (entries.length > 0) throw usageError(`is not empty: it has ${entries[0]}`)
+  if (entries.length > 0) throw unusable(`is not empty: it has ${entries[0]}`)
 }
 
 function packHeadrace(folder: string, file: string): void {

@@ -11,7 +11,7 @@ import { planResize, resize } from '../../../home/resize/resize.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { resolveDatabases, selectParticipants } from '../shell/database-arguments.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 import { resizeTargetOf } from './resize-target.ts'
 
@@ -43,8 +43,7 @@ async function withApp(
       )
     const names = databases.flatMap((each) => (each.engine === 'postgres' ? [each.name] : []))
     const other = participants.find((each) => !databases.some((own) => own.name === each.name))
-    if (other !== undefined)
-      throw new CliError(exitCodes.usage, 'usage', `The app has no database '${other.name}'.`, `Use --url ${names[0]}=…`)
+    if (other !== undefined) throw usageError(`The app has no database '${other.name}'.`, `Use --url ${names[0]}=…`)
     // Several names may refer to the database. A name that --url has replaced comes first.
     const handles = selectParticipants(participants, names)
     const root = await readRoot(handles.find((each) => !databases.includes(each)) ?? (handles[0] as ParticipantHandle), undefined, name)

@@ -8,7 +8,7 @@ import { assumed, type PartitionPlan } from '../../../operate/models/partition-c
 import { utf8Of } from '../../../std/json/encoding.ts'
 import { formatBytes, formatCount, formatDuration, pluralize } from '../../../std/text/format.ts'
 import { decodeUtf8, parseJson } from '../../../std/json/parse-json.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import type { NodeDistribution } from '../load/node-distribution.ts'
 import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
@@ -37,9 +37,7 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
   if (rate !== undefined && file === null && nodeRate === undefined && ownerRate === undefined)
     return planWithoutRates(terminal, rate, flags, storageAt)
   if (file === null && (nodeRate === undefined || ownerRate === undefined))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       'There is nothing to plan from. Pass the JSON output of a load run, or --node-rate and --owner-rate. For disk and memory, --rate alone is enough.',
       'headrace load order.buy … --json > run.json, then headrace plan run.json',
     )

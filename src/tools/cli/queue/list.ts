@@ -2,7 +2,7 @@
 import { partitionName, type QueueTopic } from '../../../components/queue/contract.ts'
 import { pause } from '../../../std/async/backoff.ts'
 import { formatCount, formatDuration, pluralize } from '../../../std/text/format.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { type Align, isStdoutClosed, formatTable, type Terminal } from '../shell/terminal.ts'
 import { openTopics, type QueueFlags, withQueues } from './open-topics.ts'
 import {
@@ -30,8 +30,7 @@ const clearScreen = '\u001b[H\u001b[2J'
 /** Runs `headrace queue ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags, name: string | undefined): Promise<number> {
   const { interval, watch = false, group: only = [] } = flags
-  if (watch && interval < watchMsMin)
-    throw new CliError(exitCodes.usage, 'usage', `--watch needs an --interval of at least ${watchMsMin}ms.`)
+  if (watch && interval < watchMsMin) throw usageError(`--watch needs an --interval of at least ${watchMsMin}ms.`)
   return withQueues(flags, async (engine) => {
     const topics = await openTopics(engine, name, only)
     await requireGroups(topics, only)

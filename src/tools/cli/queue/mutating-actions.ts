@@ -3,7 +3,7 @@ import type { QueueTopic } from '../../../components/queue/contract.ts'
 import { countMessages, dropLetters, listDeadLetterIds, redriveLetters } from '../../../components/queue/inspect.ts'
 import { formatCount, pluralize } from '../../../std/text/format.ts'
 import { confirmAction } from '../shell/confirm.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { openGroup, type QueueFlags, withQueues } from './open-topics.ts'
 import { suggestCommand } from './suggested-commands.ts'
@@ -60,7 +60,7 @@ export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, 
 /** Runs `headrace queue purge`, and resolves with the exit code. */
 export function purge(terminal: Terminal, flags: PurgeFlags, name: string): Promise<number> {
   const { dead, id: ids, yes } = flags
-  if (ids !== undefined && dead !== true) throw new CliError(exitCodes.usage, 'usage', '--id specifies dead letters, so it needs --dead.')
+  if (ids !== undefined && dead !== true) throw usageError('--id specifies dead letters, so it needs --dead.')
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
     if (dead === true) return dropDeadLetters(terminal, topic, group, ids, yes, suggestCommand(flags, group, ['peek', name, '--dead']))
@@ -108,9 +108,7 @@ async function dropDeadLetters(
 export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): Promise<number> {
   const { id: ids, all } = flags
   if ((ids === undefined) === (all !== true))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       ids === undefined ? 'No dead letters were specified.' : '--id and --all cannot be combined.',
       'Pass either --all, or --id for each dead letter as shown by peek --dead.',
     )

@@ -4,7 +4,7 @@ import { queueEngineFromUrl, queueEngines } from '../../../components/engines/op
 import type { QueueEngine, QueueTopic } from '../../../components/queue/contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { requireTables } from '../shell/require-tables.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 
 export interface QueueFlags {
   readonly url?: string
@@ -96,9 +96,7 @@ export async function openGroup(
 export async function openTopics(engine: QueueEngine, name: string | undefined, groups: readonly string[]): Promise<QueueTopic[]> {
   if (engine.find !== undefined) {
     if (name === undefined)
-      throw new CliError(
-        exitCodes.usage,
-        'usage',
+      throw usageError(
         'RabbitMQ does not list topics.',
         "Specify a topic, and its groups unless they are 'default': headrace queue ls orders --group billing --group mail",
       )

@@ -5,7 +5,7 @@ import { shellWord } from '../../../std/text/shell-quoting.ts'
 import { type DeadMessage, partitionName, type QueueTopic } from '../../../components/queue/contract.ts'
 import { listDeadMessages, peekPartitions } from '../../../components/queue/inspect.ts'
 import { allPartitions } from '../../../components/queue/partition.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { type Align, truncateText, formatTable, type Terminal, widthOf } from '../shell/terminal.ts'
 import { suggestCommand } from './suggested-commands.ts'
 import { openGroup, type QueueFlags, withQueues } from './open-topics.ts'
@@ -27,14 +27,13 @@ const bodyCharactersMin = 24
 
 /** Runs `headrace queue peek`, and resolves with the exit code. */
 export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promise<number> {
-  if (flags.after !== undefined && flags.dead !== true)
-    throw new CliError(exitCodes.usage, 'usage', '--after specifies a dead letter, so it needs --dead.')
+  if (flags.after !== undefined && flags.dead !== true) throw usageError('--after specifies a dead letter, so it needs --dead.')
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
     const known = allPartitions(topic.partitions)
     const partition = known.find((each) => partitionName(each) === flags.partition)
     if (flags.partition !== undefined && partition === undefined)
-      throw new CliError(exitCodes.usage, 'usage', `The partitions of '${name}' are ${known.map(partitionName).join(', ')}.`)
+      throw usageError(`The partitions of '${name}' are ${known.map(partitionName).join(', ')}.`)
     return (flags.dead === true ? peekDeadLetters : peekMessages)(terminal, flags, topic, group, partition)
   })
 }

@@ -11,7 +11,7 @@ import {
 } from '../../../components/transaction/orchestrator/inspect.ts'
 import type { SagaLog } from '../../../components/transaction/orchestrator/log-contract.ts'
 import { confirmAction } from '../shell/confirm.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { printProblem, type Terminal } from '../shell/terminal.ts'
 import { shellWord } from '../../../std/text/shell-quoting.ts'
 import { type SagaFlags, withLog } from './open-saga-log.ts'
@@ -37,7 +37,7 @@ export interface RedriveFlags extends SagaFlags {
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   const { status, name, after, limit } = flags
   if (after !== undefined && status === undefined)
-    throw new CliError(exitCodes.usage, 'usage', '--after needs --status.', 'Runs are listed in the order of their ids within a status.')
+    throw usageError('--after needs --status.', 'Runs are listed in the order of their ids within a status.')
   return withLog(flags, async (log) => {
     // Fetch one more run than is shown, to detect whether the list is truncated.
     const found = await findRuns(log, { status, name, after, limit: limit + 1 })
@@ -71,13 +71,8 @@ export function show(terminal: Terminal, flags: SagaFlags, id: string): Promise<
 export function redrive(terminal: Terminal, flags: RedriveFlags, ids: readonly string[]): Promise<number> {
   const { all = false, name, wait, yes } = flags
   if (all === ids.length > 0)
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
-      all ? '--all cannot be combined with ids.' : 'No runs were specified.',
-      'Pass either run ids or --all.',
-    )
-  if (name !== undefined && !all) throw new CliError(exitCodes.usage, 'usage', '--name needs --all.', 'Omit --name when you pass ids.')
+    throw usageError(all ? '--all cannot be combined with ids.' : 'No runs were specified.', 'Pass either run ids or --all.')
+  if (name !== undefined && !all) throw usageError('--name needs --all.', 'Omit --name when you pass ids.')
   return withLog(flags, async (log) => {
     const wanted = all ? await listParkedIds(log, name) : ids
     if (all && wanted.length === 0) {

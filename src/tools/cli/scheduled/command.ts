@@ -3,7 +3,7 @@ import { type Command, InvalidArgumentError, Option } from 'commander'
 import type { FollowUpDocument } from '../../../edge/routes/follow-up-routes.ts'
 import type { FollowUpRef } from '../../../link/follow-up-contract.ts'
 import { shellWord } from '../../../std/text/shell-quoting.ts'
-import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { exitCodes, exitCodesHelp, usageError } from '../shell/exit-codes.ts'
 import { integerParser } from '../shell/flags.ts'
 import { addNodeOptions } from '../shell/node-flags.ts'
 import type { RemoteOptions } from '../shell/node-requests.ts'
@@ -97,12 +97,12 @@ function parseRefs([first, ...others]: readonly string[], { name }: RefOptions):
   if (name !== undefined && first === undefined) return [{ name }]
   if (name === undefined && first !== undefined) return [parse(first), ...others.map(parse)]
   const problem = name === undefined ? 'No follow-up was specified.' : 'A number cannot be combined with --name.'
-  throw new CliError(exitCodes.usage, 'usage', problem, 'Pass either a number or --name. headrace scheduled ls shows both.')
+  throw usageError(problem, 'Pass either a number or --name. headrace scheduled ls shows both.')
 }
 
 function parseNumber(text: string, hint: string): FollowUpRef {
   if (/^\d{1,15}$/.test(text)) return { number: Number(text) }
-  throw new CliError(exitCodes.usage, 'usage', `'${text}' is not a follow-up's number.`, hint)
+  throw usageError(`'${text}' is not a follow-up's number.`, hint)
 }
 
 async function list(terminal: Terminal, options: ListOptions): Promise<number> {
@@ -131,7 +131,7 @@ function actOnCalls(terminal: Terminal, options: CallOptions, action: CallAction
       numbers.map((text) => parseNumber(text, listHint)),
     )
   if (numbers.length === 0 && all && command !== undefined) return actOnFailing(terminal, options, action, command)
-  throw new CliError(exitCodes.usage, 'usage', 'Pass either numbers, or both --all and --command.', listHint)
+  throw usageError('Pass either numbers, or both --all and --command.', listHint)
 }
 
 async function allowPerform(terminal: Terminal, options: RemoteOptions): Promise<number> {

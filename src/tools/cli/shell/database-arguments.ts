@@ -15,7 +15,7 @@ import { appOf, importFile } from '../../../process/app-file.ts'
 import type { EtcdDecisions } from '../../../components/transaction/etcd/decisions.ts'
 import { engineOf } from '../../../components/engines/engine-url.ts'
 import { loadDriver } from '../../../components/engines/load-driver.ts'
-import { CliError, exitCodes } from './exit-codes.ts'
+import { CliError, exitCodes, usageError } from './exit-codes.ts'
 
 export interface DatabaseFlags {
   /** The path of the app file. */
@@ -72,19 +72,9 @@ export async function resolveDatabases(
   logFlags?: Pick<DatabaseFlags, 'prefix'>,
 ): Promise<SpecifiedDatabases> {
   if (file === undefined && urls.length === 0)
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
-      'No databases were specified.',
-      'Pass an app file, or --url NAME=postgres://… for each database.',
-    )
+    throw usageError('No databases were specified.', 'Pass an app file, or --url NAME=postgres://… for each database.')
   if (file?.includes('://'))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
-      'Expected an app file, but got a URL.',
-      "Pass the URL with the database's name: --url stock=postgres://…",
-    )
+    throw usageError('Expected an app file, but got a URL.', "Pass the URL with the database's name: --url stock=postgres://…")
   const { app, handles, logs } = file === undefined ? { app: null, handles: [], logs: [] } : await loadHandles(file)
   const logsByName = new Map(logs.map((log) => [log.name, log]))
   const byName = new Map(handles.map((handle) => [handle.name, handle]))
@@ -101,9 +91,7 @@ export async function resolveDatabases(
     const shards = (byName.get(name) as ParticipantHandle | undefined)?.shards
     const shardUrls = given.flatMap((each) => (each.name === name ? [each.url] : []))
     if (shards !== undefined && shardUrls.length !== shards.length)
-      throw new CliError(
-        exitCodes.usage,
-        'usage',
+      throw usageError(
         `The database '${name}' has ${shards.length} shards, but --url gives ${shardUrls.length}.`,
         `Repeat --url ${name}=… for each shard, in the order of urls.`,
       )
@@ -129,9 +117,7 @@ export function selectParticipants(
   const known = participants.map(({ name }) => name)
   const unknown = only.find((name) => !known.includes(name))
   if (unknown !== undefined)
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       `There is no server database named '${unknown}'.`,
       known.length === 0 ? 'There are no server databases at all.' : `The server databases are: ${known.join(', ')}.`,
     )
@@ -169,9 +155,7 @@ function splitUrl(argument: string): { readonly name: string; readonly url: stri
   const separatorIndex = argument.indexOf('=')
   const name = argument.slice(0, separatorIndex)
   if (separatorIndex < 1 || name.includes(':'))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       "--url needs the database's name before the URL.",
       'Use the same name as the app: --url stock=postgres://user:password@host:port/database',
     )
@@ -186,15 +170,13 @@ function fromEnvironment(name: string, argument: string): string {
   const variable = /^env:(\w+)$/.exec(argument)?.[1]
   const url = variable === undefined ? argument : (process.env[variable] ?? '')
   if (variable === undefined || url !== '') return url
-  throw new CliError(exitCodes.usage, 'usage', `The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
+  throw usageError(`The variable ${variable} is not set.`, `Set it to the url of '${name}'.`)
 }
 
 async function createHandle(name: string, url: string, otherOptions: object): Promise<ParticipantHandle> {
   const engine = url.startsWith('/') ? 'postgres' : engineOf(url)
   if (engine !== 'postgres' && engine !== 'mysql')
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       `The url of '${name}' ${(url.includes('://') && urlMistake(url)) || 'is not the URL of a database server'}.`,
       'It must begin with postgres:// or mysql:// (mariadb:// is the same).',
     )

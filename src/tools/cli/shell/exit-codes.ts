@@ -35,3 +35,8 @@ export class CliError extends Error {
     this.hint = hint
   }
 }
+
+/** Creates the error for an invalid command line. A mistake that has a code of its own needs `CliError` instead. */
+export function usageError(message: string, hint?: string): CliError {
+  return new CliError(exitCodes.usage, 'usage', message, hint)
+}

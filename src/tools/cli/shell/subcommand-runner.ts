@@ -5,7 +5,7 @@ import { showCrashes } from '../../../process/uncaught-errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage, isInstance, textFieldOf } from '../../../std/errors/thrown-values.ts'
 import { escapeLines } from '../../../std/text/escape.ts'
-import { CliError, exitCodes } from './exit-codes.ts'
+import { CliError, exitCodes, usageError } from './exit-codes.ts'
 import { createTerminal, printProblem, type Terminal, withTimes } from './terminal.ts'
 
 export interface Invocation<Options> {
@@ -78,7 +78,7 @@ const usageCodes: ReadonlySet<string> = new Set([
 
 function asCliError(error: unknown): CliError {
   if (isInstance(error, CliError)) return error
-  if (isInstance(error, EngineUrlError)) return new CliError(exitCodes.usage, 'usage', error.message, error.hint)
+  if (isInstance(error, EngineUrlError)) return usageError(error.message, error.hint)
   if (HeadraceError.is(error)) {
     const usage = usageCodes.has(error.code)
     return new CliError(usage ? exitCodes.usage : exitCodes.unavailable, error.code, error.message)

@@ -1,7 +1,7 @@
 /** Defines the server flags of `headrace start`, and creates the logger that they select. This file does not import the HTTP server. */
 import type { FastifyBaseLogger } from 'fastify'
 import { escapingLogHooks } from '../../../std/text/escape.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { usageError } from '../shell/exit-codes.ts'
 import { createConsoleLog, type LogLevel, logLevels } from './console-log.ts'
 import { createTerminal } from '../shell/terminal.ts'
 
@@ -27,5 +27,5 @@ export async function createLogger({ json = false, logLevel }: ServerFlags): Pro
 /** Throws 'usage' if --operations-host is set without --operations-port. */
 export function checkServerFlags({ operationsPort, operationsHost }: ServerFlags): void {
   if (operationsHost && operationsPort === undefined)
-    throw new CliError(exitCodes.usage, 'usage', '--operations-host needs a port.', 'Give --operations-port too, such as 9090.')
+    throw usageError('--operations-host needs a port.', 'Give --operations-port too, such as 9090.')
 }

@@ -11,7 +11,7 @@ import {
 } from '../../../components/transaction/coordinator/inspect.ts'
 import { parseGid } from '../../../components/transaction/coordinator/global-transaction-id.ts'
 import { confirmAction } from '../shell/confirm.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import type { DatabaseFlags } from '../shell/database-arguments.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { resolutionAdvice } from '../../../components/transaction/coordinator/resolution-advice.ts'
@@ -61,8 +61,7 @@ export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string
 /** Commits, aborts or forgets an in-doubt transaction after the operator confirms. Resolves with the exit code. */
 export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: string, verdict: string): Promise<number> {
   const parsedVerdict = doubtVerdicts.find((each) => each === verdict)
-  if (parsedVerdict === undefined)
-    throw new CliError(exitCodes.usage, 'usage', `'${verdict}' is not a valid verdict.`, `Use one of ${doubtVerdicts.join(', ')}.`)
+  if (parsedVerdict === undefined) throw usageError(`'${verdict}' is not a valid verdict.`, `Use one of ${doubtVerdicts.join(', ')}.`)
   return withDeployments(flags, { deployment: deploymentOf(gid), writable: true }, async (deployments) => {
     const doubt = await requireDoubt(deployments, gid)
     terminal.note(`${gid} is ${doubt.state}: ${doubt.message}`)
@@ -113,8 +112,7 @@ async function withDeployments(
 
 function deploymentOf(gid: string): string {
   const parts = parseGid(gid)
-  if (parts === null)
-    throw new CliError(exitCodes.usage, 'usage', `'${gid}' is not a Headrace gid.`, 'headrace tx ls lists the transactions in doubt.')
+  if (parts === null) throw usageError(`'${gid}' is not a Headrace gid.`, 'headrace tx ls lists the transactions in doubt.')
   return parts.deployment
 }
 

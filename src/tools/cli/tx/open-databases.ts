@@ -19,7 +19,7 @@ import { type Deployment, openDeployment } from '../../../components/transaction
 import { type Doubt, listDoubts } from '../../../components/transaction/coordinator/in-doubt.ts'
 import { gidPrefix, homeTag, parseGid, registeredHomeTag } from '../../../components/transaction/coordinator/global-transaction-id.ts'
 import { deploymentOfKey } from '../../../components/transaction/coordinator/registrations.ts'
-import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { type DatabaseFlags, type SpecifiedLog, resolveDatabases } from '../shell/database-arguments.ts'
 import { homeOptionsOf } from '../shell/app-home.ts'
 import { openAppHome } from './open-home.ts'
@@ -73,9 +73,7 @@ export async function openDeployments(flags: DatabaseFlags, { deployment, writab
       'With only SQLite files, no transaction is in doubt after startup, because home decides.',
     )
   if (handles.some(({ shards }) => shards !== undefined))
-    throw new CliError(
-      exitCodes.usage,
-      'usage',
+    throw usageError(
       'An app with shards has no transactions in doubt, because each of its batches commits in one shard.',
       "For the transactions of another program, pass its databases with --url, without the app's file.",
     )
