@@ -11,7 +11,7 @@ import { Consumer, Producer, stringDeserializers, stringSerializers } from '@pla
 import { accept, command, defineApp } from 'headrace'
 import { kafkaLog } from 'headrace/kafka'
 import { z } from 'zod'
-import { PlainProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
+import { KafkaProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
 import { freePort } from '../../test/support/dev-servers/servers.ts'
 import { type Order, openByHand } from '../embedded/by-hand.ts'
 import { buyerOf } from '../embedded/shop.ts'
@@ -181,7 +181,7 @@ async function outbox({ count }: Task): Promise<number> {
 
 const tasks = { throughHeadrace, byHand, relay, bareClient, outbox }
 
-const admin = await PlainProducer.open(kafka)
+const admin = await KafkaProducer.open(kafka)
 await admin.makeTopic(topic, 8)
 await admin.makeTopic(`${topic}.notes`, 1)
 admin.close()

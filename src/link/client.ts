@@ -16,7 +16,7 @@ import type { Limits } from '../app/options.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach, reportDefect } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { SequenceMap } from '../std/collections/sequence-number-map.ts'
+import { SequenceMap } from '../std/collections/sequence-map.ts'
 import {
   type AppDescription,
   type Caller,

@@ -2,7 +2,7 @@
 import type { Socket } from 'node:net'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { SequenceMap } from '../std/collections/sequence-number-map.ts'
+import { SequenceMap } from '../std/collections/sequence-map.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { type ValidationTracker, trackValidation, type PreviousOwnerMessages } from './input-validation-tracker.ts'
 import { routingRules, isOperation, isRequest, leave, type Link, type Settled } from './contract.ts'

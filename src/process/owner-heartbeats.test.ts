@@ -5,7 +5,7 @@ import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { accept, command, defineApp } from '../entries/index.ts'
 import { trackValidation } from '../link/input-validation-tracker.ts'
 import type { Caller } from '../link/contract.ts'
-import { OwnerActivity, type PreviousMessageRefs, previousOwnerMessages, previousOwnerOf } from './owner-heartbeats.ts'
+import { OwnerHeartbeats, type PreviousMessageRefs, previousOwnerMessages, previousOwnerOf } from './owner-heartbeats.ts'
 import { HeartbeatReader } from './heartbeat-file.ts'
 
 function watched(past?: PreviousMessageRefs) {
@@ -14,7 +14,7 @@ function watched(past?: PreviousMessageRefs) {
   const [batch, check] = [new HeartbeatReader(files.batchHeartbeatFile), new HeartbeatReader(files.validationHeartbeatFile)]
   afterTest(() => [batch.close(), check.close()])
   const long = command('long', { input: z.object({}), key: () => 'k', timeoutMs: 100_000, run: () => accept() })
-  const watch = new OwnerActivity(files, defineApp({ name: 'watched', commands: [long] }).definition, past)
+  const watch = new OwnerHeartbeats(files, defineApp({ name: 'watched', commands: [long] }).definition, past)
   return { watch, check, ended: () => ({ killed: false, heartbeats: [batch.read(), check.read()] }) }
 }
 

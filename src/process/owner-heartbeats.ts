@@ -53,7 +53,7 @@ export interface PreviousMessageRefs {
   readonly endedItself: boolean
 }
 
-export class OwnerActivity implements BatchObserver, ValidationTracker {
+export class OwnerHeartbeats implements BatchObserver, ValidationTracker {
   readonly queue: QueueWatch
   readonly #batchHeartbeat: HeartbeatWriter
   readonly #validationHeartbeat: HeartbeatWriter

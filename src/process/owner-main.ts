@@ -25,7 +25,7 @@ import { LastBatchFile } from './last-batch-file.ts'
 import { loadConfiguredApp } from './launch-config.ts'
 import { runAsChild, handleUnhandledRejections } from './child-runtime.ts'
 import type { OwnerConfig } from './owner-config.ts'
-import { OwnerActivity, previousOwnerMessages } from './owner-heartbeats.ts'
+import { OwnerHeartbeats, previousOwnerMessages } from './owner-heartbeats.ts'
 import { version } from './package-info.ts'
 import { linkToAgent, startProcess } from './partition-processes.ts'
 import type { ReaderRole } from './paths.ts'
@@ -54,7 +54,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     reader: new ReaderLink(paths.readers.reader.socket),
     authenticator: new ReaderLink(paths.readers.authenticator.socket),
   }
-  const watch = new OwnerActivity(paths, definition, previousOwner?.sent)
+  const watch = new OwnerHeartbeats(paths, definition, previousOwner?.sent)
   const links = { watch, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
   const ownMetrics = async (): Promise<string> => metrics.collectJson(owner.status(), owner.operations.vitals?.())
   const performers = new Performers(definition, { file: config.file, dataDir, limits: config.limits ?? {} })

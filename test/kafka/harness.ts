@@ -11,7 +11,7 @@ import { type KafkaLogOptions, kafkaLog } from '../../src/entries/kafka.ts'
 import { postgres } from '../../src/entries/postgres.ts'
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { type App, type AppOptions, accept, command, defineApp } from '../../src/entries/index.ts'
-import { type PlainMessage, PlainProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
+import { type PlainMessage, KafkaProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
 import { programPath } from '../../src/tools/dev-servers/binaries.ts'
 import { kafkaMissing, programMissing, type Server, startKafka } from '../support/dev-servers/servers.ts'
 import { type KafkaServerOptions, kafkaArtifacts } from '../../src/tools/dev-servers/kafka.ts'
@@ -26,16 +26,16 @@ type Address = Pick<Server, 'url' | 'port'>
 
 export interface Kafka<Broker = Address> {
   readonly server: Broker
-  readonly producer: PlainProducer
+  readonly producer: KafkaProducer
 }
 
 /** Connects the tests of the enclosing `describe` to the broker that all test files share. */
 export function useKafka(): Kafka {
-  const kafka = {} as { server: Address; producer: PlainProducer }
+  const kafka = {} as { server: Address; producer: KafkaProducer }
   beforeAll(async () => {
     const port = await sharedKafkaPort()
     kafka.server = { port, url: `kafka://127.0.0.1:${port}` }
-    kafka.producer = await PlainProducer.open(kafka.server.url)
+    kafka.producer = await KafkaProducer.open(kafka.server.url)
   })
   afterAll(() => kafka.producer?.close())
   return kafka
@@ -43,10 +43,10 @@ export function useKafka(): Kafka {
 
 /** Starts a Kafka broker before the tests of the enclosing `describe`, and stops the broker after them. */
 export function useOwnKafka(options: () => Promise<KafkaServerOptions> = async () => ({})): Kafka<Server> {
-  const kafka = {} as { server: Server; producer: PlainProducer }
+  const kafka = {} as { server: Server; producer: KafkaProducer }
   beforeAll(async () => {
     kafka.server = await startKafka(await options())
-    kafka.producer = await PlainProducer.open(kafka.server.url)
+    kafka.producer = await KafkaProducer.open(kafka.server.url)
   })
   beforeEach(({ onTestFailed }) => onTestFailed(() => console.error(kafka.server.log().slice(-4_000))))
   afterAll(async () => {

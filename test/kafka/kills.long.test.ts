@@ -7,7 +7,7 @@ import { describeTopics as partitionsOf, partitionsIn } from '../../src/componen
 import { pause } from '../../src/std/async/backoff.ts'
 import { logCrashPointNames } from '../../src/std/crash-point.ts'
 import { createRandom } from '../../src/std/random.ts'
-import { PlainProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
+import { KafkaProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
 import { signalIfRunning } from '../../src/tools/dev-servers/signals.ts'
 import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
 import { type Server, serverMissing, startKafkaCluster } from '../support/dev-servers/servers.ts'
@@ -137,7 +137,7 @@ describe.skipIf(skipped)(`three brokers${skipped}`, () => {
     const servers = (await startKafkaCluster(3)) as [Server, Server, Server]
     for (const server of servers) afterTest(() => server.kill().then(() => server.stop()))
     const url = `kafka://${servers.map(({ port }) => `127.0.0.1:${port}`).join()}`
-    const producer = await PlainProducer.open(url)
+    const producer = await KafkaProducer.open(url)
     afterTest(() => producer.close())
     const scene = await KafkaFixture.open({ server: servers[2], producer }, { partitions: 6 })
     const leaders = partitionsIn(await partitionsOf(producer.session, [scene.events]), scene.events).map(({ leader }) => leader?.port)

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
 import { programPath } from '../../src/tools/dev-servers/binaries.ts'
-import { PlainProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
+import { KafkaProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
 import { classPath, quickStartJvmArgs } from '../../src/tools/dev-servers/maven.ts'
 import { startServer } from '../../src/tools/dev-servers/server-process.ts'
 import { afterTest } from '../support/apps.ts'
@@ -41,7 +41,7 @@ it.skipIf(skipped)(`two brokers of Kafka 2.8 carry commands and events, and thei
     ])
   // The first broker becomes the controller.
   const [server, other] = [await startBroker(1), await startBroker(2)]
-  const producer = await PlainProducer.open(server.url)
+  const producer = await KafkaProducer.open(server.url)
   afterTest(() => producer.close())
   const scene = await KafkaFixture.open({ server, producer })
   for (const end of [500, 1_000]) {

@@ -10,4 +10,4 @@ export type { WarmOptions, WarmProgress, WarmReport } from './warm-up.ts'
 
 export { type CachePlan, type CachePrediction, predictCache, type Workload } from '../../deprecated/cache/hit-ratio-model.ts'
 export { type CacheRun, type CacheRunPrediction, type DrawnKey, predictCacheRun } from '../../deprecated/cache/load-test-prediction.ts'
-export { type Versioned, versioned } from '../../deprecated/cache/versioned-value.ts'
+export { type Versioned, versioned } from '../../deprecated/cache/versioned.ts'

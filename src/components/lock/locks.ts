@@ -8,7 +8,7 @@
  * to the fence of each database that you write to.
  */
 import { InFlightMap } from '../../std/collections/in-flight-map.ts'
-import { Totals } from '../../std/collections/named-sums.ts'
+import { NamedSums } from '../../std/collections/named-sums.ts'
 import { detach } from '../../std/async/detach.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -82,7 +82,7 @@ const shared: PermitRequest = { permits: 1, limit: readWriteLimit }
 const tokenAheadMax = 86_400_000_000
 
 /** The counts of all `Locks` objects of this process, by engine name. */
-const totals = { held: new Totals(), waiting: new Totals() }
+const totals = { held: new NamedSums(), waiting: new NamedSums() }
 
 class EngineLocks implements Locks, HeldLockOwner {
   readonly engine: LockEngine

@@ -3,7 +3,7 @@
  * (`queue/contract.ts`). This layer adds batched publishing, consumption in key order, retries, delays and dead
  * letters.
  */
-import { Companion } from '../../deprecated/queue/delay-queue-drainer.ts'
+import { Companion } from '../../deprecated/queue/companion.ts'
 import {
   type LeasedGroupCounts,
   type OldQueueOptions,

@@ -14,7 +14,7 @@ import type { Sender } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest, Reply } from '../routes/request-reply-types.ts'
-import { ndjsonMediaType } from '../bulk/request-body.ts'
+import { ndjsonMediaType } from '../bulk/bulk-body.ts'
 import { paceRefusal } from './refusal-pacer.ts'
 
 type CommandRequest = FastifyRequest<{ Params: { name: string } }>

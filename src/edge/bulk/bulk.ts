@@ -8,7 +8,7 @@
  * - `{"id","command","status":"pending"}`, if the wait for the outcome has expired and the command is durable.
  * - A problem document with the line number. Only that line has failed.
  *
- * Blank lines count toward the line numbers, but get no response. A body in another format (see `format-detection.ts`)
+ * Blank lines count toward the line numbers, but get no response. A body in another format (see `format-detector.ts`)
  * is refused as a whole. The response is then a 400, or ends with a problem document if earlier lines have already
  * failed.
  *
@@ -40,8 +40,8 @@ import type { Edge } from '../edge.ts'
 import { lineTooLongError, readLine } from './bulk-line.ts'
 import type { Reply } from '../routes/request-reply-types.ts'
 import type { Preference } from '../routes/headers.ts'
-import { type BulkBody, ndjsonMediaType } from './request-body.ts'
-import { FormatDetector } from './format-detection.ts'
+import { type BulkBody, ndjsonMediaType } from './bulk-body.ts'
+import { FormatDetector } from './format-detector.ts'
 import { LineSplitter } from './line-splitter.ts'
 import { asHeadraceError, reportProblem } from '../routes/problem-document.ts'
 

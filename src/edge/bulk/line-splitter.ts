@@ -1,14 +1,14 @@
 /**
  * Splits a byte stream into lines. A line that lies within a single chunk is not copied.
  *
- * The stream is UTF-8, or UTF-16 with a byte order mark. The lines are always UTF-8. `line-endings.ts` defines the line
+ * The stream is UTF-8, or UTF-16 with a byte order mark. The lines are always UTF-8. `line-ending-normalizer.ts` defines the line
  * endings, and the last line does not need one.
  *
  * A line longer than `bytesMax` is reported once and then skipped. At most `bytesMax` bytes of such a line are ever
  * buffered.
  */
 import { skipByteOrderMarks, Utf8Stream } from '../../std/json/encoding.ts'
-import { LineEndingNormalizer } from './line-endings.ts'
+import { LineEndingNormalizer } from './line-ending-normalizer.ts'
 
 const lineFeed = 0x0a
 /** The number of bytes that are retained from the start of a line that is too long. They are enough to detect the file's format. */

@@ -20,7 +20,7 @@ import { limitCodes, paceRefusal } from '../admission/refusal-pacer.ts'
 import type { Edge } from '../edge.ts'
 import type { NamedRequest, Reply } from './request-reply-types.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
-import { BulkBody } from '../bulk/request-body.ts'
+import { BulkBody } from '../bulk/bulk-body.ts'
 import { resolvePrefix } from './prefix.ts'
 import { reportProblem, sendProblem } from './problem-document.ts'
 

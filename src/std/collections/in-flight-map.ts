@@ -1,6 +1,6 @@
 /**
  * A map for short-lived entries in a long-lived object, such as the calls that wait for a response. A plain `Map` or `Set`
- * would keep deleted entries in memory until a full collection (see `sequence-number-map.ts`). This map prevents that for
+ * would keep deleted entries in memory until a full collection (see `sequence-map.ts`). This map prevents that for
  * any kind of key: it regularly moves its entries to a new `Map`, which starts in the young generation.
  */
 export class InFlightMap<Key, Value> {

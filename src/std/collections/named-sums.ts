@@ -1,5 +1,5 @@
 /** Named sums, to which several objects each contribute one number. A process-wide gauge metric reports such a sum. */
-export class Totals {
+export class NamedSums {
   readonly #sums = new Map<string, number>()
 
   /** Adds a contributor to the sum `name`. Returns a function that replaces the contributor's number and returns the new sum. */

@@ -23,12 +23,12 @@ export interface PlainMessage {
   readonly partition?: number | undefined
 }
 
-export class PlainProducer {
+export class KafkaProducer {
   readonly session: Session
   readonly #partitions = new Map<string, Promise<Partition[]>>()
 
-  static open(url: string): Promise<PlainProducer> {
-    return new Cluster({ url: kafkaUrl(url, []), timeoutMs }).session('producer', async (session) => new PlainProducer(session))
+  static open(url: string): Promise<KafkaProducer> {
+    return new Cluster({ url: kafkaUrl(url, []), timeoutMs }).session('producer', async (session) => new KafkaProducer(session))
   }
 
   private constructor(session: Session) {

@@ -24,7 +24,7 @@
  * commit may still arrive, and must fail because a decision already exists. `isRetired` reports when such a commit can
  * no longer arrive.
  */
-import { Totals } from '../../../std/collections/named-sums.ts'
+import { NamedSums } from '../../../std/collections/named-sums.ts'
 import { publish } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { escapeForDisplay } from '../../../std/text/escape.ts'
@@ -129,7 +129,7 @@ interface Observation {
 const unresponsiveMs = 500
 
 /** The number of unfinished transactions per deployment, summed over all open coordinators in this process. */
-const unfinishedTotals = new Totals()
+const unfinishedTotals = new NamedSums()
 
 export class Recovery {
   readonly #dependencies: RecoveryDependencies

@@ -4,7 +4,7 @@
  */
 import { commandTopic } from '../../../components/log/contract.ts'
 import { pause } from '../../../std/async/backoff.ts'
-import { PlainProducer } from '../../dev-servers/kafka-producer.ts'
+import { KafkaProducer } from '../../dev-servers/kafka-producer.ts'
 import { kafkaMissing, startKafka } from '../../dev-servers/kafka.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { parseReply } from '../load/response.ts'
@@ -29,13 +29,13 @@ export async function setUpKafka(): Promise<QueueSetup> {
   const server = await startKafka().catch((error: unknown) => {
     throw new CliError(exitCodes.unavailable, 'server-missing', errorMessage(error))
   })
-  let producer: PlainProducer | undefined
+  let producer: KafkaProducer | undefined
   const close = async (): Promise<void> => {
     producer?.close()
     await server.stop()
   }
   try {
-    const opened = await PlainProducer.open(server.url)
+    const opened = await KafkaProducer.open(server.url)
     producer = opened
     await opened.makeTopic(topic, partitions)
     const sender = (transport: Transport): Sender => kafkaSender(opened, transport)
@@ -46,7 +46,7 @@ export async function setUpKafka(): Promise<QueueSetup> {
   }
 }
 
-function kafkaSender(producer: PlainProducer, transport: Transport): Sender {
+function kafkaSender(producer: KafkaProducer, transport: Transport): Sender {
   return {
     commandsMax: batchOrdersMax,
     async send(jobs, { timeoutMs, signal, onResponse }) {

@@ -1,7 +1,7 @@
 /** The sources of inputs for a load test: a JavaScript expression, a generator module, or lines of NDJSON. */
 import { createReadStream, existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
-import { FormatDetector } from '../../../edge/bulk/format-detection.ts'
+import { FormatDetector } from '../../../edge/bulk/format-detector.ts'
 import { LineSplitter } from '../../../edge/bulk/line-splitter.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { findJsonSyntaxError } from '../../../std/json/json-syntax-error.ts'

@@ -3,7 +3,7 @@ import { formatBytes, formatCount, formatDuration } from '../../../std/text/form
 import { formatPercent, formatTable, type Terminal } from '../shell/terminal.ts'
 import type { CacheStatistics } from './cache-statistics.ts'
 import type { CacheSample } from './metrics-poller.ts'
-import { type NodeDistribution, explainImbalance } from './node-distribution.ts'
+import { type NodeDistribution, explainImbalance } from './node-distribution-monitor.ts'
 import type { BacklogStatistics } from './backlog-statistics.ts'
 
 type Row = readonly [name: string, measured: string, predicted: string, remark?: string]

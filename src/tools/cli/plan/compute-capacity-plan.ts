@@ -49,11 +49,11 @@ const reportedDatabases = 4
 
 /** Computes the plan for `targetRate`. If `targetRate` is null, plans for the highest rate before wait times start to climb. */
 export function computePlan({ nodePerSecond, ownerPerSecond, batches }: Rates, targetRate: number | null, available: number): Plan {
-  const lane = batches === null ? null : { lanes: 1, batchCommandsMax: batches.commandsMax, time: batches.time, variation: 0 }
+  const model = batches === null ? null : { lanes: 1, batchCommandsMax: batches.commandsMax, time: batches.time, variation: 0 }
   const owner =
     ownerPerSecond === null
       ? null
-      : { mostPerSecond: ownerPerSecond, waitsClimbFrom: lane === null ? ownerPerSecond * defaultKneeFraction : kneeRatePerSecond(lane) }
+      : { mostPerSecond: ownerPerSecond, waitsClimbFrom: model === null ? ownerPerSecond * defaultKneeFraction : kneeRatePerSecond(model) }
   const eachPerSecond = nodePerSecond * nodeUtilization
   const rate = targetRate ?? owner?.waitsClimbFrom ?? eachPerSecond
   const rates = ownerPerSecond === null ? [] : [...reportedLoadFractions.map((fraction) => fraction * ownerPerSecond), rate]
@@ -63,11 +63,11 @@ export function computePlan({ nodePerSecond, ownerPerSecond, batches }: Rates, t
     nodes: { needed: Math.max(1, Math.ceil(rate / eachPerSecond)), eachPerSecond },
     owner,
     waits:
-      lane === null
+      model === null
         ? []
         : rates
             .toSorted((a, b) => a - b)
-            .map((perSecond) => ({ perSecond, ms: predictLanes({ ...lane, arrivalPerSecond: perSecond }).totalMs }))
+            .map((perSecond) => ({ perSecond, ms: predictLanes({ ...model, arrivalPerSecond: perSecond }).totalMs }))
             .filter(({ ms }) => ms !== Infinity),
     databases: Array.from({ length: reportedDatabases }, (_, index) => ({
       databases: index + 1,

@@ -7,7 +7,7 @@
  */
 import type { ConsumeMessage } from 'amqplib'
 import { Deque } from '../../../../std/collections/deque.ts'
-import { SequenceMap } from '../../../../std/collections/sequence-number-map.ts'
+import { SequenceMap } from '../../../../std/collections/sequence-map.ts'
 import type { MessagePosition } from '../../contract.ts'
 import { takeOrder } from '../../partition.ts'
 

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { type Stream, StreamSlots } from './open-stream-limiter.ts'
+import { type Stream, StreamSlots } from './stream-slots.ts'
 
 interface Seen extends Stream {
   readonly tenant: string

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import type { Link, Readiness } from '../../link/contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { OwnerReadiness } from './readiness.ts'
+import { OwnerReadiness } from './owner-readiness.ts'
 
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())

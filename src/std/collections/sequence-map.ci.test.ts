@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { SequenceMap } from './sequence-number-map.ts'
+import { SequenceMap } from './sequence-map.ts'
 import { createRandom } from '../random.ts'
 
 describe('SequenceMap', () => {
