@@ -5,15 +5,15 @@
  *
  * App code can also run outside any call from Headrace, such as after an `await` in a schema, or in a timer. So a
  * heartbeat deadline always applies, although it is long while the process is idle. After a crash, the next owner also
- * tracks the validation of resent messages across `await` (see `async-validation-tracker.ts`).
+ * tracks the validation of resent messages across `await` (see `AsyncTracker`).
  */
+import { promiseHooks } from 'node:v8'
 import type { Definition } from '../app/definition.ts'
 import type { BatchObserver, Caller } from '../link/contract.ts'
 import { type ValidationTracker, trackValidation, type PreviousOwnerMessages } from '../link/input-validation-tracker.ts'
 import type { QueueWatch } from '../owner/command-queue/poison-messages.ts'
 import type { PreviousCrash } from '../owner/failures/suspect-groups.ts'
 import type { ExitInfo } from './child-supervisor.ts'
-import { AsyncTracker } from './async-validation-tracker.ts'
 import { phases, type MessageRef, HeartbeatWriter } from './heartbeat-file.ts'
 
 /**
@@ -51,6 +51,41 @@ export interface PreviousMessageRefs {
    * have crashed that owner after an `await`.
    */
   readonly endedItself: boolean
+}
+
+interface AsyncStepListener {
+  /** Called when the validation of a message resumes after an `await`. */
+  onEnter(sent: MessageRef): void
+  onLeave(): void
+}
+
+/**
+ * Tracks input validations across `await`, so that an input can be identified even if its validation crashes the
+ * process asynchronously. Tracking adds a small cost to every promise in the process, and two heartbeat writes to every
+ * step of a validation. So it is enabled only after a crash, while the calls that may have caused the crash are being
+ * resent.
+ */
+class AsyncTracker {
+  /** The message whose validation is currently running. Any promise created during that time is attributed to this message. */
+  current: MessageRef | null = null
+  readonly stop: () => void
+
+  constructor(listener: AsyncStepListener) {
+    const messageByPromise = new WeakMap<Promise<unknown>, MessageRef>()
+    this.stop = promiseHooks.createHook({
+      init: (promise) => {
+        if (this.current !== null) messageByPromise.set(promise, this.current)
+      },
+      before: (promise) => {
+        this.current = messageByPromise.get(promise) ?? null
+        if (this.current !== null) listener.onEnter(this.current)
+      },
+      after: (promise) => {
+        this.current = null
+        if (messageByPromise.has(promise)) listener.onLeave()
+      },
+    }) as () => void
+  }
 }
 
 export class OwnerHeartbeats implements BatchObserver, ValidationTracker {

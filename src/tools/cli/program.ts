@@ -2,7 +2,6 @@
 import { Command, CommanderError } from 'commander'
 import { flushAndExit, reportError } from './shell/subcommand-runner.ts'
 import { exitCodes, exitCodesHelp, usageError } from './shell/exit-codes.ts'
-import { withProgramArguments } from './run/program-arguments.ts'
 import { version } from '../../process/package-info.ts'
 import { createTerminal, ignoreBrokenPipes, withTimes } from './shell/terminal.ts'
 
@@ -105,4 +104,14 @@ function commandPath(): string {
     path += ` ${word}`
   }
   return path
+}
+
+/**
+ * Returns the command-line arguments with `--` inserted before the program file of `headrace run`. Later options, such
+ * as `--json` and `--version`, then go to the program instead of Headrace.
+ */
+function withProgramArguments(args: readonly string[]): string[] {
+  const [command, file] = args.flatMap((word, at) => (word.startsWith('-') ? [] : [at]))
+  if (command === undefined || file === undefined || args[command] !== 'run' || args.slice(0, file).includes('--')) return [...args]
+  return args.toSpliced(file, 0, '--')
 }
