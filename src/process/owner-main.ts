@@ -54,8 +54,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     reader: new ReaderLink(paths.readers.reader.socket),
     authenticator: new ReaderLink(paths.readers.authenticator.socket),
   }
-  const watch = new OwnerHeartbeats(paths, definition, previousOwner?.sent)
-  const links = { watch, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
+  const heartbeats = new OwnerHeartbeats(paths, definition, previousOwner?.sent)
+  const links = { watch: heartbeats, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
   const ownMetrics = async (): Promise<string> => metrics.collectJson(owner.status(), owner.operations.vitals?.())
   const performers = new Performers(definition, { file: config.file, dataDir, limits: config.limits ?? {} })
   let hasFailed = false
@@ -71,7 +71,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     version,
     links,
     previousOwner,
-    watch,
+    watch: heartbeats,
     performRunner: performers.run,
     openLoader: async (partition) =>
       partition === undefined
@@ -95,9 +95,9 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
       : await openPartition({ ...options, allPartitions: linkToAgent(launch.agent, ownMetrics) }, launch, paths.partition)
   if (launch === undefined && (await owner.describe()).layout === undefined) performers.keepWarm()
   if (address !== null) await owner.operations.reached(...address)
-  watch.tick()
+  heartbeats.tick()
   const server = await LinkServer.open(owner, { at: { path: paths.owner }, ...links })
-  watch.setFlush(() => {
+  heartbeats.setFlush(() => {
     server.flush()
     owner.flush?.()
   })
@@ -116,7 +116,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   // the commands that were waiting in home.
   detach(exitIfFailed(undefined))
   const ticker = new Lifetime()
-  ticker.every(tickEveryMs, 'idle', () => watch.tick())
+  ticker.every(tickEveryMs, 'idle', () => heartbeats.tick())
   return {
     stopDeadline,
     async stop(failing) {
