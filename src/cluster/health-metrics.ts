@@ -2,7 +2,7 @@
 import type { SharedHome } from '../home/cluster-contract.ts'
 import type { LinkClient } from '../link/client.ts'
 import type { HealthMetrics } from '../link/health-contract.ts'
-import { storageFaultOf } from '../owner/health/health-metrics.ts'
+import { storageFaultOf } from '../owner/health/write-health.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import type { OwnershipController } from './ownership.ts'

@@ -29,7 +29,7 @@ import {
   type Taken,
   type WatchMessage,
 } from '../link/contract.ts'
-import { componentOperations } from '../link/component-attention.ts'
+import { componentOperations } from '../operate/attention/component-attention.ts'
 import { callOperation, createOperations } from '../link/forward.ts'
 import { ownerExitedError } from '../link/outbound-calls.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
@@ -37,8 +37,7 @@ import type { WatchReply } from '../link/watch-contract.ts'
 import { rethrowOwnerError } from '../watch/outdated-owner.ts'
 import { validateCommand } from '../owner/admission/validate.ts'
 import { noServices } from '../owner/operator-requests.ts'
-import { describeOwnedApp } from '../owner/owner.ts'
-import { type DetectedProblem, ProblemLog } from '../owner/health/problem-log.ts'
+import { type DetectedProblem, ProblemLog } from '../operate/doctor/problem-log.ts'
 import { pause } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
@@ -50,6 +49,7 @@ import { detectClusterProblems, listNodes, urlsOf } from './node-status.ts'
 import { hasNewerCommands, successorOf } from './election.ts'
 import { OwnershipController, type OwnershipDependencies } from './ownership.ts'
 import { NodeHealthMetrics } from './health-metrics.ts'
+import { describeApp } from '../operate/app-description.ts'
 
 /** The delay before a command is resent to an owner that has refused it but may accept it next time, in milliseconds. */
 const resendDelayMs = 100
@@ -259,7 +259,7 @@ export class NodeLink implements Link, CommandHolder {
 
   async describe(): Promise<AppDescription> {
     const { definition, dataDir } = this.#dependencies
-    return this.#ownership.owner?.describe() ?? describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 })
+    return this.#ownership.owner?.describe() ?? describeApp(definition, dataDir)
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {

@@ -1,10 +1,10 @@
 /** Describes the nodes that share a home to operators and load balancers. */
 import { isIPv6 } from 'node:net'
 import type { NodeRow } from '../home/cluster-contract.ts'
-import { nodeFindings } from '../link/cluster-diagnostics.ts'
+import { nodeFindings } from '../operate/doctor/cluster-diagnostics.ts'
 import type { NodeAddress, NodeStatus } from '../link/contract.ts'
 import { asSentence, finding, quotedCharactersMax } from '../link/doctor-report-contract.ts'
-import type { DetectedProblem } from '../owner/health/problem-log.ts'
+import type { DetectedProblem } from '../operate/doctor/problem-log.ts'
 import { pause } from '../std/async/backoff.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'

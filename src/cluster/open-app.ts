@@ -7,13 +7,13 @@ import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { LastBatchStore, NodeIdentity } from '../home/cluster-contract.ts'
 import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
-import { createIndexAdvisor } from '../owner/costs/index-advice.ts'
+import { createIndexAdvisor } from '../operate/costs/index-advice.ts'
 import { openReaders } from '../home/open-query-readers.ts'
-import { componentOperations } from '../link/component-attention.ts'
+import { componentOperations } from '../operate/attention/component-attention.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
-import { checkConnectionLimits } from '../owner/health/connection-limits.ts'
-import { databasesOperation } from '../owner/health/database-probes.ts'
+import { checkConnectionLimits } from '../operate/doctor/connection-limits.ts'
+import { databasesOperation } from '../operate/doctor/database-probes.ts'
 import { Authenticator } from '../owner/authenticator.ts'
 import { checkSchedules } from '../owner/follow-ups/app-schedules.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
@@ -28,6 +28,7 @@ import { CacheFreshness } from './cache-freshness.ts'
 import { NodeLink } from './node-link.ts'
 import { type NodeUrls, urlsOf } from './node-status.ts'
 import type { OwnershipDependencies } from './ownership.ts'
+import { OwnerMonitor } from '../operate/owner-monitor.ts'
 
 export interface OpenAppOptions
   extends Pick<
@@ -141,6 +142,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     open: () => openReaders({ dataDir: options.dataDir, databases, statementTimeoutMs: definition.options.statementTimeoutMs }),
   })
   const findMissingIndexes = async () => (await Promise.all([commandIndexFindings(), opened?.indexFindings?.() ?? []])).flat()
+  const observe: OpenOwnerOptions['observe'] = (owner) => new OwnerMonitor(owner, findMissingIndexes)
   let link: RunningApp | undefined
   const probeDatabases = databasesOperation(databases)
   const countNodes = async () => (await link?.operations.nodes())?.filter(({ state }) => state !== 'gone').length ?? 1
@@ -155,7 +157,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
       ...ownerOptions,
       definition,
       authenticator,
-      findMissingIndexes,
+      observe,
       hasOtherNodes: options.edges?.mayResend ?? false,
       openHome: wrapOpenHome?.(openHome) ?? openHome,
       openQueries: async () => new QueryService(definition, await openLoader()),
@@ -175,7 +177,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     ...ownerOptions,
     definition,
     authenticator,
-    findMissingIndexes,
+    observe,
     services,
     name: nodeName,
     home,

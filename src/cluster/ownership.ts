@@ -21,7 +21,7 @@ import type { StopDeadline } from '../link/stop-deadline.ts'
 import { type OpenOwnerOptions, openOwner } from '../owner/open.ts'
 import { commandTopic } from '../components/log/contract.ts'
 import { closeEngines } from '../owner/command-queue/open.ts'
-import { describeOwnedApp, type Owner } from '../owner/owner.ts'
+import type { Owner } from '../owner/owner.ts'
 import type { QueryService } from '../owner/queries/query-service.ts'
 import { detach } from '../std/async/detach.ts'
 import { publish } from '../std/diagnostics.ts'
@@ -44,6 +44,7 @@ import { PeerChallenge } from './peer-challenge.ts'
 import { NodeReadiness } from './readiness.ts'
 import { type PendingQueue, StandbyLink } from './standby-link.ts'
 import { canSucceed, hasNewerCommands, isOwnerLate, shouldTakeOver, successorOf } from './election.ts'
+import { describeApp } from '../operate/app-description.ts'
 
 /** A node that has sent no heartbeat for this long is removed from home's list of nodes, in milliseconds. */
 const nodeExpiryMs = 60_000
@@ -148,7 +149,7 @@ export class OwnershipController {
   /** Joins the cluster, and takes over if home has no owner. Throws home's error if joining or opening home fails. */
   async start(): Promise<void> {
     const { definition, dataDir, home, host, port, links, edges } = this.#dependencies
-    const describe = async (): Promise<AppDescription> => describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 })
+    const describe = async (): Promise<AppDescription> => describeApp(definition, dataDir)
     const peers = await listenForPeers(
       { ...forward(() => this.owner ?? throwOwnerChanged()), describe, identity: null },
       { host, port },

@@ -11,7 +11,7 @@ import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { accept, type App, type AppDefinition, command, defineApp, query, table } from '../entries/index.ts'
-import { diagnose } from '../link/app-health-diagnostics.ts'
+import { diagnose } from '../operate/doctor/app-health-diagnostics.ts'
 import type { Operations } from '../link/contract.ts'
 
 const schema = 'create table if not exists post (id varchar(20) primary key, likes integer not null)'

@@ -33,10 +33,8 @@ import { HeadStart } from './batch/head-start.ts'
 import { BatchHeartbeat } from './batch/heartbeat.ts'
 import type { PendingReply } from './backlog/waiting-callers.ts'
 import type { Command } from './command.ts'
-import type { CostHistory } from './costs/recent-command-costs.ts'
-import { CostAccounting } from './costs/handler-time-accounting.ts'
+import { CostAccounting } from './batch/cost-accounting.ts'
 import type { WriteHealth } from './health/write-health.ts'
-import type { HistoryRecorder } from './history/recorder.ts'
 import { isClosed, isOutage } from './failures/retry-policy.ts'
 import type { CommandLog } from './command-log/command-log.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
@@ -49,11 +47,11 @@ import type { QueryService } from './queries/query-service.ts'
 import type { Queues } from './command-queue/open.ts'
 import { reportBatch, reportRefusal } from './diagnostics.ts'
 import type { CancelChecker } from './follow-ups/cancel-sampler.ts'
-import type { Stalls } from './health/stall-tracker.ts'
 import { TableKnowledge } from './live/table-knowledge.ts'
 import { TableSchemas } from './tables/schemas.ts'
 import { ConstraintViolations } from './failures/constraint-violations.ts'
 import { nextAppend, type Backlog } from './backlog/backlog.ts'
+import type { OwnerObserver } from './observer.ts'
 
 /**
  * How long after its commit a batch that is not visible yet can delay the handover of a shared home, in milliseconds.
@@ -66,7 +64,7 @@ const holdPollMs = 20
 /** Batches with head starts keep one connection, and lock a hot row again at once. They pause for others after so many milliseconds. */
 const overlapMsMax = 100
 
-export interface LoopDependencies {
+export interface BatchLoopDependencies {
   readonly definition: Definition
   readonly home: Home
   readonly backlog: Backlog
@@ -76,17 +74,15 @@ export interface LoopDependencies {
   readonly cancelChecker?: CancelChecker | undefined
   readonly watch: BatchObserver | null
   readonly writeHealth: WriteHealth
-  readonly stalls: Stalls
-  readonly costHistory: CostHistory
-  readonly recorder: HistoryRecorder
+  readonly observer: OwnerObserver
   /** Admits waiting bulk commands. Called after each batch, because a batch frees capacity. */
   readonly drainBulkQueues: () => void
   /** Stops the owner permanently. Called when the storage has failed or another owner has taken over. */
   readonly fail: (error: HeadraceError) => void
 }
 
-export class Loop {
-  readonly #dependencies: LoopDependencies
+export class BatchLoop {
+  readonly #dependencies: BatchLoopDependencies
   readonly #context: ApplyContext
   /**
    * Closed when the batch loop must stop, which cancels all waits. Closing waits for the loop itself, and for committed
@@ -102,9 +98,9 @@ export class Loop {
   /** The time until which a batch may get a head start, on the monotonic clock. */
   #overlapUntil = 0
 
-  constructor(dependencies: LoopDependencies) {
+  constructor(dependencies: BatchLoopDependencies) {
     this.#dependencies = dependencies
-    const { definition, home, backlog, queues, watch, writeHealth } = dependencies
+    const { definition, home, backlog, queues, watch, writeHealth, observer } = dependencies
     this.#heartbeats = new BatchHeartbeat(watch)
     this.#context = {
       definition,
@@ -118,14 +114,14 @@ export class Loop {
       backlog,
       writeHealth,
       heartbeats: this.#heartbeats,
-      contention: new LockContention(definition.name, definition.options.handlerTimeoutMs, dependencies.stalls),
-      stalls: dependencies.stalls,
+      contention: new LockContention(definition.name, definition.options.handlerTimeoutMs, observer.stalls),
+      stalls: observer.stalls,
       hasQueue: queues.commands !== null || queues.log !== null,
       log: queues.log,
       violations: new ConstraintViolations(definition.partition !== undefined),
       schemas: new TableSchemas(definition.databases),
       liveTables: new TableKnowledge(definition),
-      costs: new CostAccounting((costs) => dependencies.costHistory.add(costs)),
+      costs: new CostAccounting((costs) => observer.attemptEnded(costs)),
       retriesExhaustedAt: new Map(),
       stopped: this.#lifetime.signal,
       batchLock: new Semaphore(1),
@@ -174,7 +170,7 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { backlog, queues, followUps, recorder, fail } = this.#dependencies
+    const { backlog, queues, followUps, observer, fail } = this.#dependencies
     const running = new Lifetime()
     this.#heartbeats.repeatDuring(running)
     try {
@@ -183,7 +179,7 @@ export class Loop {
         // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
         await new Promise(setImmediate)
         while (this.#isHeld) await pause(holdPollMs, this.#lifetime.signal)
-        recorder.samples.observeRoom(backlog.room)
+        observer.iterationBegan()
         this.#refuseOverdueDuringOutage()
         backlog.acceptFromRoom()
         if (followUps.hasWork()) await this.#withFollowUps('read', () => followUps.admit())
@@ -196,7 +192,7 @@ export class Loop {
         await this.#applyParked()
         if (queues.log !== null) await this.#persistPositions(queues.log)
         if (followUps.endIteration()) await this.#withFollowUps('begin', () => followUps.flush())
-        this.#dependencies.stalls.workEnded()
+        this.#context.stalls.workEnded()
       }
       do {
         backlog.acceptFromRoom()
@@ -213,22 +209,22 @@ export class Loop {
     } finally {
       await this.#headStart.finish()
       running.end()
-      this.#dependencies.stalls.workEnded()
+      this.#context.stalls.workEnded()
     }
   }
 
   #withFollowUps(phase: 'read' | 'begin', work: () => Promise<void>): Promise<void> {
-    this.#dependencies.stalls.workStarted(phase, 0)
+    this.#context.stalls.workStarted(phase, 0)
     return this.betweenBatches(work)
   }
 
   /** Without this, each batch of a crowd would use up its own retries before its callers learn that writes are failing. */
   #refuseOverdueDuringOutage(): void {
-    const { definition, backlog, writeHealth, recorder } = this.#dependencies
+    const { definition, backlog, writeHealth, observer } = this.#dependencies
     if (writeHealth.failure === null || backlog.room.size === 0) return
     const refusal = refusalAfter(writeHealth.failure, definition.options)
     const refused = backlog.refuseOverdue(refusal)
-    recorder.recordRefusals(refused.length)
+    observer.waitingRefused(refused.length)
     for (const { entry } of refused)
       reportRefusal(definition.name, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, refusal)
   }
@@ -239,7 +235,7 @@ export class Loop {
     let outage: Outage | null = null
     while (commands.length > 0) {
       const chunk = nextAppend(commands, definition.options.batchBytesMax)
-      if (outage === null) this.#dependencies.stalls.workStarted('keep', chunk.length)
+      if (outage === null) this.#context.stalls.workStarted('keep', chunk.length)
       const startedAt = performance.now()
       try {
         const known = await this.#append(chunk)
@@ -289,7 +285,7 @@ export class Loop {
     const { home, backlog } = this.#dependencies
     const range = backlog.nextRead()
     if (range === null) return
-    this.#dependencies.stalls.workStarted('read', 0)
+    this.#context.stalls.workStarted('read', 0)
     backlog.addFromHome(await this.#retryDuringOutage(() => home.read(range)))
   }
 
@@ -297,7 +293,7 @@ export class Loop {
     const { definition, home, backlog, followUps } = this.#dependencies
     const { keys, keyLimit } = backlog.takeDue()
     if (keys.length === 0) return
-    this.#dependencies.stalls.workStarted('read', 0)
+    this.#context.stalls.workStarted('read', 0)
     const { batchCommandsMax, batchBytesMax } = definition.options
     let entries = await this.#retryDuringOutage(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
     if (entries.some(isPlaceholder)) entries = await this.#retryDuringOutage(() => followUps.placeholders.resolve(entries))
@@ -314,7 +310,7 @@ export class Loop {
    */
   async #persistPositions(log: CommandLog): Promise<void> {
     if (!log.needsCommit || this.#dependencies.backlog.admission.ready > 0) return
-    this.#dependencies.stalls.workStarted('begin', 0)
+    this.#context.stalls.workStarted('begin', 0)
     try {
       await this.betweenBatches(async () => {
         const { followUps } = await applyBatch(this.#context, {
@@ -351,7 +347,7 @@ export class Loop {
   async #apply(commands: readonly Command[], origin: BatchOrigin): Promise<void> {
     const { definition, backlog, drainBulkQueues } = this.#dependencies
     if (commands.length === 0) return void (await this.#headStart.finish())
-    this.#dependencies.stalls.workStarted('begin', commands.length)
+    this.#context.stalls.workStarted('begin', commands.length)
     this.#heartbeats.begins(commands, definition.options.handlerTimeoutMs)
     try {
       await applyCommands(this.#context, commands, origin)
@@ -379,15 +375,13 @@ export class Loop {
   async #committed(result: BatchResult, ms: number): Promise<void> {
     const { definition, home, backlog, queries, queues, writeHealth } = this.#dependencies
     const { visible } = result.committed
-    this.#dependencies.stalls.recordCommit(result)
-    this.#dependencies.stalls.recordCommitTime(result.times.commitMs)
     writeHealth.recordWrite()
     // Invalidate the cached queries and record the commit in the backlog in one synchronous step. From then on, a request for one
     // of the batch's outcomes either receives the outcome, or waits until the outcome may be reported.
     const dropped = queries.invalidate(result.invalidated)
     backlog.callers.committing = []
     const replies = backlog.committed(result, ms)
-    this.#dependencies.recorder.recordBatch(result)
+    this.#dependencies.observer.batchCommitted(result)
     await dropped
     // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in every
     // database.

@@ -4,7 +4,7 @@ import type { CommandAddress } from '../link/contract.ts'
 import { publish } from '../std/diagnostics.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BatchResult } from './batch/batch.ts'
-import { followUpRejectionCode } from './history/rejections.ts'
+import { followUpRejectionCode } from './outcome.ts'
 
 export function reportBatch(app: string, { outcomes, repeated, dead, times }: BatchResult, ms: number): void {
   const now = performance.now()

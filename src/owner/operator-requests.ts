@@ -1,17 +1,15 @@
-/** The operator requests that only the owner of home can serve. */
+/** The operator requests that only the owner of home can serve. Those about its history and its health go to its observer. */
 import type { Home } from '../home/contract.ts'
 import type { Operations, OwnerOperationName } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { singleFlight } from '../std/async/single-flight.ts'
 import { listBlockedKeys } from './backlog/blocked-keys.ts'
-import type { Loop } from './batch-loop.ts'
+import type { BatchLoop } from './batch-loop.ts'
 import type { EventRelay } from './command-queue/event-relay.ts'
 import type { Redrives } from './backlog/redrives.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import type { FollowUpInspection } from './follow-ups/inspect.ts'
-import type { HealthChecks } from './health/health-checks.ts'
-import type { HistoryInspection } from './history/inspect.ts'
 import type { Backlog } from './backlog/backlog.ts'
+import type { ObserverOperations } from './observer.ts'
 
 /**
  * The operator requests, such as metrics and draining, that the owner cannot serve itself. The node that runs the owner
@@ -44,13 +42,11 @@ export const unknownEventError = (position: number): HeadraceError =>
 interface OperationsDependencies {
   readonly home: Home
   readonly backlog: Backlog
-  readonly loop: Pick<Loop, 'betweenBatches'>
+  readonly loop: Pick<BatchLoop, 'betweenBatches'>
   readonly redrives: Redrives
   readonly relay: EventRelay
-  readonly healthChecks: HealthChecks
   readonly followUps: FollowUps
   readonly inspection: FollowUpInspection
-  readonly history: HistoryInspection
   readonly findNamed: Required<Operations>['findNamed']
 }
 
@@ -60,12 +56,10 @@ export function ownerOperations({
   loop,
   redrives,
   relay,
-  healthChecks,
   followUps,
   inspection,
-  history,
   findNamed,
-}: OperationsDependencies): Pick<Required<Operations>, OwnerOperationName> {
+}: OperationsDependencies): Pick<Required<Operations>, Exclude<OwnerOperationName, keyof ObserverOperations>> {
   const throwUnknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }
@@ -97,12 +91,6 @@ export function ownerOperations({
     deliver: async (page) => (followUps.crossPartition ?? throwNoPartitions()).receive(page),
     findNamed,
     agenda: (filter) => inspection.agenda(filter),
-    latestCommands: (filter) => history.latest(filter),
-    commandStory: (ref) => history.story(ref),
-    flowSteps: (search) => history.flowSteps(search),
-    rejectedFollowUps: async (filter) => history.rejectedFollowUps(filter),
-    activity: async (after) => history.activity(after),
-    troubles: singleFlight(() => healthChecks.findings()),
     deadEvents: (options) => home.deadEvents(options),
     redriveEvent: async (position) => {
       if (!(await relay.redrive(position))) throw unknownEventError(position)

@@ -7,6 +7,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { digestOf } from '../std/hash.ts'
 import { stringifyWithoutLoss } from '../std/json/lost-values.ts'
+import { summarizeOutcome } from '../home/history-search.ts'
 
 /**
  * Returns the scoped id of a command, which is unique within home. The format is unambiguous because command names and
@@ -98,4 +99,10 @@ function checkSize({ command }: Entry, text: string, bytesMax: number): void {
     'result-invalid',
     `The result of command '${command}' has ${Buffer.byteLength(text)} bytes; resultBytesMax is ${bytesMax}.`,
   )
+}
+
+/** Returns the code with which a handler has rejected a follow-up, and null for every other outcome. */
+export function followUpRejectionCode({ followUp }: Entry, outcome: StoredOutcome): string | null {
+  if (followUp === undefined || outcome.status !== 'rejected' || isCancelledOutcome(outcome)) return null
+  return summarizeOutcome(outcome).code ?? 'none'
 }

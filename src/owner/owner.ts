@@ -8,7 +8,6 @@
  *   ready ──> stopping ──> stopped
  *     └─────> failed        (the storage failed, or another owner took over)
  */
-import { publicQueryNamesOf } from '../app/query-access.ts'
 import { publicNamesOf } from '../app/command.ts'
 import type { Definition } from '../app/definition.ts'
 import { identityRule } from '../app/identify-caller.ts'
@@ -48,8 +47,6 @@ import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { validateCommand, type ValidatedCommand } from './admission/validate.ts'
 import { ValidationQueue } from './admission/validation-queue.ts'
 import { expireOutcomes } from './outcome-expiry.ts'
-import { CostHistory } from './costs/recent-command-costs.ts'
-import { describeConnections } from './health/connection-limits.ts'
 import { ExhaustedLimits } from './health/exhausted-limits.ts'
 import { isFatal, isOutage } from './failures/retry-policy.ts'
 import type { Authenticator } from './authenticator.ts'
@@ -57,28 +54,19 @@ import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { Performs } from './follow-ups/performs.ts'
 import { type CancelChecker, findNamedIn } from './follow-ups/cancel-sampler.ts'
-import { listSchedules } from './follow-ups/app-schedules.ts'
 import { WriteHealth } from './health/write-health.ts'
-import { HistoryInspection } from './history/inspect.ts'
-import { HistoryRecorder } from './history/recorder.ts'
 import { IdStatus } from './backlog/id-status.ts'
-import { Loop } from './batch-loop.ts'
+import { BatchLoop } from './batch-loop.ts'
 import { noServices, ownerOperations, type Services } from './operator-requests.ts'
 import type { QueryService } from './queries/query-service.ts'
 import { BulkPublishQueue } from './command-queue/bulk-publish-queue.ts'
 import type { Queues } from './command-queue/open.ts'
 import type { QueueWatch } from './command-queue/poison-messages.ts'
 import { RateLimiter } from './admission/rate-limiter.ts'
-import { checkStandbyRate } from './capacity/sustainable-rate.ts'
-import { CapacityMonitor } from './capacity/monitor.ts'
-import { Stalls } from './health/stall-tracker.ts'
-import { TenantCounts } from './admission/tenant-counts.ts'
 import { Redrives } from './backlog/redrives.ts'
 import { reportRefusal } from './diagnostics.ts'
-import { ProblemLog } from './health/problem-log.ts'
-import { type HealthCheckSources, HealthChecks } from './health/health-checks.ts'
-import { oldestUnparkedMs, ownerHealthMetrics, storageFaultOf } from './health/health-metrics.ts'
 import type { Backlog } from './backlog/backlog.ts'
+import type { OwnerObserver } from './observer.ts'
 
 /** The interval at which the owner deletes expired outcomes, and probes a home that has refused writes, in milliseconds. */
 const tickMs = 1_000
@@ -86,6 +74,22 @@ const tickMs = 1_000
 const countsMsMax = 400
 /** The maximum number of link clients whose last sequence number is tracked. Above this limit, the oldest entry is deleted. */
 const clientsMax = 10_000
+
+/** The parts of the owner that its observer may read. */
+export interface ObservedOwner {
+  readonly definition: Definition
+  readonly dataDir: string
+  readonly home: Home
+  readonly backlog: Backlog
+  readonly queries: QueryService
+  readonly queues: Queues
+  readonly followUps: FollowUps
+  readonly followUpInspection: FollowUpInspection
+  readonly writeHealth: WriteHealth
+  readonly cancelChecker?: CancelChecker | undefined
+  readonly now?: (() => number) | undefined
+  readonly lifetime: Lifetime
+}
 
 export interface OwnerDependencies {
   /** Begins when the whole node is asked to stop. */
@@ -104,7 +108,7 @@ export interface OwnerDependencies {
   readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
   readonly authenticator: Authenticator
   readonly services: Partial<Services>
-  readonly findMissingIndexes?: HealthCheckSources['findMissingIndexes']
+  readonly observe: (owner: ObservedOwner) => OwnerObserver
   /** The clock that provides the acceptance time of commands, and the due time of follow-ups. Tests of apps can replace it. Default: `Date.now`. */
   readonly now?: (() => number) | undefined
   /**
@@ -124,19 +128,15 @@ export interface OwnerDependencies {
 export class Owner implements Link {
   readonly operations: Required<Operations>
   readonly identity: IdentityRule | null
-  readonly stalls: Stalls
   readonly followUpInspection: FollowUpInspection
-  readonly tenants = new TenantCounts()
   readonly #dependencies: OwnerDependencies
   readonly #home: Home
   readonly #backlog: Backlog
-  readonly #loop: Loop
-  readonly #recorder: HistoryRecorder
+  readonly #loop: BatchLoop
+  readonly #observer: OwnerObserver
   readonly #writeHealth: WriteHealth
   readonly #exhaustedLimits: ExhaustedLimits
-  readonly #capacityMonitor: CapacityMonitor
   readonly #lifetime = new Lifetime(stoppingError)
-  readonly #recovered: AppDescription['recovered']
   readonly #rateLimiter: RateLimiter
   /** The highest sequence number received from each link client. The rate limiter has already seen any resent command up to that number. */
   readonly #lastSequenceByClient = new Map<number, number>()
@@ -166,23 +166,26 @@ export class Owner implements Link {
     this.#exhaustedLimits = new ExhaustedLimits(definition.options, backlog.admission, publicNamesOf(definition.commands))
     this.#rateLimiter = new RateLimiter(definition.rates, definition.commands)
     backlog.onDropped = (entry) => this.#rateLimiter.refund(entry.command, entry)
-    this.stalls = new Stalls(definition.options.retryMaxMs)
-    const costHistory = new CostHistory(definition.name)
-    const recorder = new HistoryRecorder(dependencies.now)
-    this.#recorder = recorder
-    followUps.performs.onCallEnded = (call) => recorder.recordPerform(call)
-    followUps.onStored = (rows) => recorder.steps.addStored(rows)
-    this.#loop = new Loop({
+    const betweenBatches: BatchLoop['betweenBatches'] = (change) => this.#loop.betweenBatches(change)
+    this.followUpInspection = new FollowUpInspection({ followUps, home, backlog, loop: { betweenBatches } })
+    const observer = dependencies.observe({
       ...dependencies,
-      costHistory,
-      recorder,
-      stalls: this.stalls,
+      backlog,
+      followUpInspection: this.followUpInspection,
+      writeHealth: this.#writeHealth,
+      lifetime: this.#lifetime,
+    })
+    this.#observer = observer
+    followUps.performs.onCallEnded = (call) => observer.performEnded(call)
+    followUps.onStored = (rows) => observer.followUpsStored(rows)
+    this.#loop = new BatchLoop({
+      ...dependencies,
+      observer,
       backlog,
       writeHealth: this.#writeHealth,
       drainBulkQueues: () => this.#drainBulkQueues(),
       fail: (error) => this.#fail(error),
     })
-    this.followUpInspection = new FollowUpInspection({ followUps, home, backlog, loop: this.#loop })
     this.#validationQueue = new ValidationQueue({
       inFlightMax: definition.options.inFlightMax,
       admit: (checked, message, caller) => this.#admit(checked, message, caller),
@@ -191,8 +194,7 @@ export class Owner implements Link {
       onReply: (message, reply) => {
         if (!(reply instanceof HeadraceError)) return this.#reportAdmitted(message)
         reportRefusal(definition.name, message, reply)
-        recorder.recordRefusals(1)
-        this.tenants.recordRefused(message.tenant, reply.code)
+        observer.commandRefused(message.tenant, reply.code)
       },
     })
     const queue = dependencies.queues.commands
@@ -209,31 +211,10 @@ export class Owner implements Link {
       checkOwnership: dependencies.checkOwnership,
       stopped: this.#lifetime.signal,
     })
-    this.#recovered = { waiting: backlog.admission.inHome, redone: home.redone }
-    const { stalls, tenants } = this
-    const capacityMonitor = new CapacityMonitor({ limits: definition.options, admission: backlog.admission, home })
-    this.#capacityMonitor = capacityMonitor
-    const healthChecks = new HealthChecks({
-      databases: definition.databases,
-      homeName: definition.home,
-      commands: definition.commands,
-      costHistory,
-      findMissingIndexes: dependencies.findMissingIndexes,
-      home,
-      backlog,
-      stalls,
-      tenants,
-      capacity: capacityMonitor,
-      cancelChecker: dependencies.cancelChecker,
-      followUps: this.followUpInspection,
-      writeHealth: this.#writeHealth,
-      relay: dependencies.queues.relay,
-      log: dependencies.queues.log,
-    })
-    ProblemLog.watch(definition.name, this.#lifetime, () => healthChecks.detect())
     this.operations = {
       ...noServices,
       ...services,
+      ...observer.operations,
       vitals: async () => this.healthMetrics,
       status: () => this.status(),
       partitionStatus: async (_shouldOwn, isLeaving) => {
@@ -245,21 +226,10 @@ export class Owner implements Link {
         home,
         backlog,
         loop: this.#loop,
-        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop, followUps, recorder),
+        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop, followUps, observer),
         followUps,
         inspection: this.followUpInspection,
-        history: new HistoryInspection({
-          home,
-          backlog,
-          recorder,
-          costHistory,
-          queries: dependencies.queries.recent,
-          followUps: this.followUpInspection,
-          definition,
-          loaded: followUps.loaded,
-        }),
         relay: dependencies.queues.relay,
-        healthChecks,
         findNamed: (name) => findNamedIn(definition, home, name, followUps.now),
       }),
     }
@@ -268,18 +238,13 @@ export class Owner implements Link {
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.followUpInspection.refreshMetrics()))
     this.#lifetime.every(tickMs, 'idle', () => {
-      const { ready, inHome, inQueue } = backlog.admission
-      recorder.samples.observeRoom(backlog.room)
-      recorder.samples.take(performance.now(), Date.now(), ready + inHome + inQueue)
-      tenants.tick()
-      capacityMonitor.tick()
+      observer.tick()
       this.#exhaustedLimits.poll()
     })
   }
 
   async describe(): Promise<AppDescription> {
-    const { definition, dataDir } = this.#dependencies
-    return describeOwnedApp(definition, dataDir, this.#recovered, this.#capacityMonitor.sustainableRateFinding)
+    return this.#observer.describeApp()
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
@@ -330,7 +295,7 @@ export class Owner implements Link {
   }
 
   #reportAdmitted({ command, tenant }: CommandMessage): void {
-    this.tenants.recordAdmitted(tenant)
+    this.#observer.commandAdmitted(tenant)
     publish('headrace:admission', () => ({ app: this.#dependencies.definition.name, command, answer: 'taken' }))
   }
 
@@ -390,7 +355,7 @@ export class Owner implements Link {
       epoch: 0,
       problem,
       backlog: ready + inHome,
-      perSecond: this.#recorder.samples.recentRate,
+      perSecond: this.#observer.recentRate,
     }
   }
 
@@ -428,27 +393,7 @@ export class Owner implements Link {
   }
 
   get healthMetrics(): HealthMetrics {
-    const hasOwner = this.#state === 'ready' || this.#state === 'stopping'
-    const queueFault = this.#dependencies.queues.commands?.problem?.kind ?? null
-    const problems = [...new Set([...this.#writeHealth.faults, queueFault, storageFaultOf(this.stalls.lastFailure)])].filter(
-      (kind) => kind !== null,
-    )
-    const unparkedMs = oldestUnparkedMs(
-      this.#backlog,
-      this.#dependencies.queues.commands?.oldestPublishedAt ?? null,
-      (this.#dependencies.now ?? Date.now)(),
-    )
-    const { log } = this.#dependencies.queues
-    const owner = hasOwner
-      ? {
-          ...ownerHealthMetrics(this.stalls, this.tenants, unparkedMs),
-          room: { size: this.#backlog.room.size, oldestMs: this.#backlog.room.oldestMs },
-          limits: this.#capacityMonitor.healthMetrics,
-          followUps: this.followUpInspection.metrics,
-          ...(log && { log: log.healthMetrics }),
-        }
-      : null
-    return { hasOwner, troubles: problems, owner, shared: null }
+    return this.#observer.healthMetrics(this.#state === 'ready' || this.#state === 'stopping')
   }
 
   /**
@@ -580,28 +525,6 @@ export class Owner implements Link {
     followUps.stop()
     detach(followUps.performs.abort())
     detach(this.#loop.stop(definition.options.stopTimeoutMs))
-  }
-}
-
-/** Builds the description of an app that its edges need. */
-export function describeOwnedApp(
-  definition: Definition,
-  dataDir: string,
-  recovered: AppDescription['recovered'],
-  rateCheck = checkStandbyRate(definition.options),
-): AppDescription {
-  const { dataDir: _data, nodeName: _node, linkHost: _host, ...limits } = definition.options
-  return {
-    name: definition.name,
-    commands: publicNamesOf(definition.commands),
-    queries: publicQueryNamesOf(definition.queries),
-    identity: identityRule(definition),
-    limits,
-    dataDir,
-    recovered,
-    connections: describeConnections(definition, definition.partition?.count ?? null),
-    ...(definition.schedules?.size ? { schedules: listSchedules(definition, Date.now()) } : {}),
-    ...(rateCheck.level !== 'ok' && { room: rateCheck.found }),
   }
 }
 

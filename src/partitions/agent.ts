@@ -29,7 +29,7 @@ import type {
   Taken,
   WatchMessage,
 } from '../link/contract.ts'
-import { partitionsLabel } from '../link/cluster-diagnostics.ts'
+import { partitionsLabel } from '../operate/doctor/cluster-diagnostics.ts'
 import { callOperation } from '../link/forward.ts'
 import type { FollowUpPage, Routes } from '../link/partition-contract.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
@@ -37,9 +37,8 @@ import type { WatchReply } from '../link/watch-contract.ts'
 import { Authenticator } from '../owner/authenticator.ts'
 import { closeEngines } from '../owner/command-queue/open.ts'
 import { checkSchedules } from '../owner/follow-ups/app-schedules.ts'
-import { describeConnections } from '../owner/health/connection-limits.ts'
-import { ProblemLog } from '../owner/health/problem-log.ts'
-import { describeOwnedApp } from '../owner/owner.ts'
+import { describeConnections } from '../operate/doctor/connection-limits.ts'
+import { ProblemLog } from '../operate/doctor/problem-log.ts'
 import { pause } from '../std/async/backoff.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { withTimeout } from '../std/async/timeout.ts'
@@ -56,6 +55,7 @@ import { awaitsSuccessor } from './placement.ts'
 import { PartitionProblems } from './problems.ts'
 import { QueryRouting } from './query-routing.ts'
 import { Router } from './router.ts'
+import { describeApp } from '../operate/app-description.ts'
 
 /** The longest time between two updates of the placement, and the longest wait of an edge for new routes, in milliseconds. */
 const updateMs = 200
@@ -261,7 +261,7 @@ export class Agent implements RunningApp {
     const { definition, dataDir } = this.#options
     const { generation, count, rules } = this.#router.routes
     const connections = describeConnections(definition, count)
-    return { ...describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 }), connections, layout: { generation, count, rules } }
+    return { ...describeApp(definition, dataDir), connections, layout: { generation, count, rules } }
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {

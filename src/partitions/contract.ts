@@ -3,7 +3,7 @@ import type { OpenAppOptions } from '../cluster/open-app.ts'
 import type { Announcement, Layout, Partition } from '../home/partition-contract.ts'
 import type { Link, Operations, NodeAddress } from '../link/contract.ts'
 import type { ClusterHealthMetrics } from '../link/health-contract.ts'
-import type { DetectedProblem } from '../owner/health/problem-log.ts'
+import type { DetectedProblem } from '../operate/doctor/problem-log.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 
 /** What the process of a partition needs to know, as plain data. */

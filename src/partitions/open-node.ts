@@ -5,7 +5,7 @@ import { homeFileOf, homeServerOf } from '../home/file-locations.ts'
 import { withConnectionBudgets } from '../home/node-connections.ts'
 import { refusePartitionedFiles } from '../home/sqlite/partition-layout.ts'
 import { announceSchedules } from '../owner/follow-ups/app-schedules.ts'
-import { announceConnections } from '../owner/health/connection-limits.ts'
+import { announceConnections } from '../operate/doctor/connection-limits.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { StartPartition } from './contract.ts'
 

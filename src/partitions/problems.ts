@@ -1,7 +1,7 @@
 /** Determines for each partition why a write from this node would fail. A change of owner is no problem, because callers only wait for it. */
-import { partitionFindings } from '../link/cluster-diagnostics.ts'
+import { partitionFindings } from '../operate/doctor/cluster-diagnostics.ts'
 import type { PartitionView } from '../link/partition-contract.ts'
-import type { DetectedProblem } from '../owner/health/problem-log.ts'
+import type { DetectedProblem } from '../operate/doctor/problem-log.ts'
 import type { Membership } from './contract.ts'
 import type { NodePartitions } from './node-partitions.ts'
 import { ownerOf } from './placement.ts'

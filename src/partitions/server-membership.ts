@@ -20,7 +20,7 @@ import { checkRoot, completeLayout, indexesOf, partitionOf, type Root, readRoot,
 import { settleLayout, withoutUnusable } from '../home/postgres/settle-layout.ts'
 import type { NodeAddress, NodeStatus } from '../link/contract.ts'
 import type { ClusterHealthMetrics } from '../link/health-contract.ts'
-import type { DetectedProblem } from '../owner/health/problem-log.ts'
+import type { DetectedProblem } from '../operate/doctor/problem-log.ts'
 import { homeOptions } from '../owner/open.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'

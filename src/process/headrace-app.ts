@@ -40,6 +40,7 @@ import { iterateResults } from '../watch/result-iterator.ts'
 import { Subscriptions } from '../watch/subscriptions.ts'
 import { isBundled, version } from './package-info.ts'
 import { startInProcess } from './partitions-in-process.ts'
+import { withIndexAdvice } from '../operate/costs/index-advice.ts'
 
 /** The wait is limited, because a database server may be unresponsive. */
 const readersCloseMsMax = 500
@@ -174,7 +175,7 @@ export class HeadraceApp implements App {
           const location = { ...locationOf({ dataDir, databases }, partition), statementTimeoutMs: options.statementTimeoutMs }
           const opened = readers.get(partition) ?? (await openReaders(location))
           readers.set(partition, opened)
-          return createQueryLoader(definition, opened, true)
+          return withIndexAdvice(createQueryLoader(definition, opened, true), definition, opened)
         },
       })
       return { owner, readers }

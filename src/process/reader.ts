@@ -13,6 +13,7 @@ import { createQueryLoader } from '../owner/queries/query-executor.ts'
 import { locationOf } from '../partitions/partition-definition.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { phases, type HeartbeatWriter } from './heartbeat-file.ts'
+import { withIndexAdvice } from '../operate/costs/index-advice.ts'
 
 export interface ReaderDependencies {
   readonly definition: Definition
@@ -43,7 +44,7 @@ export async function openReader({
   const openings = new Map<number | undefined, Promise<Readers>>()
   const loaders = new Map<Readers, QueryLoader>()
   const loaderOf = (readers: Readers): QueryLoader => {
-    const loader = loaders.get(readers) ?? createQueryLoader(definition, readers)
+    const loader = loaders.get(readers) ?? withIndexAdvice(createQueryLoader(definition, readers), definition, readers)
     loaders.set(readers, loader)
     return loader
   }

@@ -3,7 +3,7 @@
  * identify these items. `link/component-attention.ts` collects the offers.
  */
 import { createHash } from 'node:crypto'
-import type { AttentionResult, AttentionSource } from '../link/attention-contract.ts'
+import type { AttentionResult, AttentionSource } from './attention-contract.ts'
 import type { Lifetime } from './async/lifetime.ts'
 import { listen } from './diagnostics.ts'
 import { clientName } from './os/client-name.ts'

@@ -4,7 +4,7 @@
  */
 import { type Channel, channel } from 'node:diagnostics_channel'
 import type { Entry, StoredOutcome } from '../home/contract.ts'
-import type { AttentionSource } from '../link/attention-contract.ts'
+import type { AttentionSource } from './attention-contract.ts'
 import type { Caller, CommandMessage } from '../link/contract.ts'
 import type { PerformCall } from '../link/perform-contract.ts'
 import type { GroupCounts } from '../components/queue/contract.ts'

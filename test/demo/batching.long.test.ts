@@ -4,7 +4,7 @@
  */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { App } from '../../src/entries/index.ts'
-import { CostAccounting } from '../../src/owner/costs/handler-time-accounting.ts'
+import { CostAccounting } from '../../src/owner/batch/cost-accounting.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { createTestApp } from '../../src/tools/testing/test-app.ts'
 import { temporaryFolder } from '../support/apps.ts'

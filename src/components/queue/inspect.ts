@@ -5,7 +5,7 @@
  * RabbitMQ holds all dead letters of a group while it lists some of them, and so a listing for the admin routes reads
  * dead letters only if the counts show that there are some.
  */
-import type { AttentionAction, AttentionItem, AttentionResult, AttentionSource, ComponentGroup } from '../../link/attention-contract.ts'
+import type { AttentionAction, AttentionItem, AttentionResult, AttentionSource, ComponentGroup } from '../../std/attention-contract.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { digestOfNames, fieldsOfRef, locationOf, offerAttention, payloadOf, refOf, resultOf } from '../../std/attention-sources.ts'

@@ -5,7 +5,7 @@ import { afterTest, createNotesApp, type NotesOptions, sendCommand, startForTest
 import { type MemoryOptions, MemoryParticipant, MemoryStore } from '../../entries/memory.ts'
 import { sqliteQueue, sqliteSagaLog } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../entries/index.ts'
-import { componentOperations } from '../../link/component-attention.ts'
+import { componentOperations } from '../../operate/attention/component-attention.ts'
 import type { Operations } from '../../link/contract.ts'
 import { forward } from '../../link/forward.ts'
 import { createQueue } from '../../components/queue/index.ts'

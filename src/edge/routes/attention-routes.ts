@@ -7,8 +7,8 @@
  * On RabbitMQ, a limit above 0 briefly holds the dead messages that it lists.
  */
 import type { FastifyPluginAsync } from 'fastify'
-import { actionsByKind, actOnAttention, listAttention } from '../../link/attention.ts'
-import type { AttentionKind, AttentionRequest } from '../../link/attention-contract.ts'
+import { actionsByKind, actOnAttention, listAttention } from '../../operate/attention/attention.ts'
+import type { AttentionKind, AttentionRequest } from '../../std/attention-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { forward } from '../../link/forward.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'

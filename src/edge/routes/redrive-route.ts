@@ -9,7 +9,7 @@
  */
 import type { FastifyPluginAsync } from 'fastify'
 import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
-import type { DeadLetterInspection } from '../../link/dead-letters/inspect.ts'
+import type { DeadLetterInspection } from '../../operate/dead-letters/inspect.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseJsonBody, receiveJsonAsText } from './json-bodies.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'

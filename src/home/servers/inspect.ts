@@ -1,5 +1,5 @@
 /** Lists an app's batches in doubt for the admin routes: the committed batches that a database server has not confirmed yet. */
-import type { AttentionItem, AttentionSource } from '../../link/attention-contract.ts'
+import type { AttentionItem, AttentionSource } from '../../std/attention-contract.ts'
 import { refOf } from '../../std/attention-sources.ts'
 
 /** A batch that has waited for less than this many milliseconds is only slow. The doctor uses the same threshold. */

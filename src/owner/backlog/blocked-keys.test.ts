@@ -1,7 +1,7 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { createNotesApp, startForTest } from '../../../test/support/apps.ts'
 import { BlockedKeys, listBlockedKeys } from './blocked-keys.ts'
-import { keyFindings } from '../health/blocked-key-diagnostics.ts'
+import { keyFindings } from '../../operate/doctor/blocked-key-diagnostics.ts'
 
 /** Creates blocked keys that are due for a retry in the given order. `sizes` maps each key to its number of parked commands. */
 function due(sizes: Record<string, number>): BlockedKeys {

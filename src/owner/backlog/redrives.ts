@@ -24,9 +24,9 @@ import type { ListedDeadLetter, RedrivePage } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { IdStatus } from './id-status.ts'
-import type { Loop } from '../batch-loop.ts'
+import type { BatchLoop } from '../batch-loop.ts'
 import type { FollowUps } from '../follow-ups/follow-ups.ts'
-import type { HistoryRecorder } from '../history/recorder.ts'
+import type { OwnerObserver } from '../observer.ts'
 import type { Backlog } from './backlog.ts'
 
 /**
@@ -46,9 +46,9 @@ export class Redrives {
   readonly #backlog: Backlog
   readonly #idStatus: Pick<IdStatus, 'redrive'>
   readonly #home: Pick<Home, 'deadLetterBytes'>
-  readonly #loop: Pick<Loop, 'betweenBatches'>
+  readonly #loop: Pick<BatchLoop, 'betweenBatches'>
   readonly #followUps: Pick<FollowUps, 'rescheduled'>
-  readonly #recorder: Pick<HistoryRecorder, 'recordRedrive'>
+  readonly #observer: Pick<OwnerObserver, 'commandRedriven'>
   readonly #mutex = new Semaphore(1)
   /**
    * The keys whose parked commands became ready to be applied through a redrive, and were still waiting at the last
@@ -62,11 +62,11 @@ export class Redrives {
     backlog: Backlog,
     idStatus: Pick<IdStatus, 'redrive'>,
     home: Pick<Home, 'deadLetterBytes'>,
-    loop: Pick<Loop, 'betweenBatches'>,
+    loop: Pick<BatchLoop, 'betweenBatches'>,
     followUps: Pick<FollowUps, 'rescheduled'>,
-    recorder: Pick<HistoryRecorder, 'recordRedrive'>,
+    observer: Pick<OwnerObserver, 'commandRedriven'>,
   ) {
-    this.#recorder = recorder
+    this.#observer = observer
     this.#followUps = followUps
     this.#loop = loop
     this.#home = home
@@ -137,7 +137,7 @@ export class Redrives {
         if (rescheduled !== undefined) this.#followUps.rescheduled(rescheduled)
         if (known === undefined && isParked) {
           this.#backlog.deadLetterRedriven(key, bytes.get(position) ?? 0)
-          this.#recorder.recordRedrive(position)
+          this.#observer.commandRedriven(position)
         }
         if (blocked) this.#backlog.unblockKey(key)
       }

@@ -24,7 +24,7 @@ import { isStorageError, isRowLocked, type RetryDecision, postpone } from '../fa
 import type { BatchEffects, PreparedChanges } from '../follow-ups/contract.ts'
 import type { LogRecord } from '../command-log/lane-progress.ts'
 import { isBatchedWithTables, segmentsOf } from './split-into-segments.ts'
-import type { Stalls } from '../health/stall-tracker.ts'
+import type { StallObserver } from '../observer.ts'
 import { trackRejections } from './unhandled-rejections.ts'
 import { CommandsFailed, type Failure } from './commands-failed.ts'
 import type { HandlerContext, BatchInputs, HandlerResults } from './attempt-state.ts'
@@ -94,7 +94,7 @@ export function outcomesAwaitingVisibility({ outcomes, repeated }: Pick<BatchRes
 
 export interface BatchContext extends HandlerContext {
   readonly home: Home
-  readonly stalls: Stalls
+  readonly stalls: StallObserver
   /** Adds the read positions of the command log to each commit. Null if the app does not read commands from a log. */
   readonly log: { recordWith(commands: readonly Command[]): LogRecord | null } | null
   /** The parts of `Backlog` that a batch uses. */

@@ -11,7 +11,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { ProbeBackoff } from '../health/probe-backoff.ts'
-import { storageFaultOf } from '../health/health-metrics.ts'
+import { storageFaultOf } from '../health/write-health.ts'
 import { commandGroup } from './message.ts'
 
 export class PublishHealth {

@@ -5,7 +5,7 @@ import type { Batch } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { LockContention } from './lock-contention.ts'
-import { Stalls } from '../health/stall-tracker.ts'
+import { StallTracker } from '../../operate/doctor/stall-tracker.ts'
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['Date', 'performance'] }))
 afterEach(() => void vi.useRealTimers())
@@ -21,7 +21,7 @@ const pauseOf = ({ entry }: Command) => Math.max(50, Math.round((Date.now() - en
  * time spent waiting.
  */
 function withContendedRow(holdMs: number) {
-  const contention = new LockContention('shop', 500, new Stalls(5_000))
+  const contention = new LockContention('shop', 500, new StallTracker(5_000))
   let written = 0
   return async (forMs: number, { isAlone = false } = {}) => {
     const turns: number[] = []

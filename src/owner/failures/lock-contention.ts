@@ -26,7 +26,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 import { ConflictLog } from './conflict-log.ts'
 import { conflictIn, isClosed, isStorageError } from './retry-policy.ts'
-import type { Stalls } from '../health/stall-tracker.ts'
+import type { StallObserver } from '../observer.ts'
 import { type RowAccess, createRowAccesses, type RowSelector, type ContendedRows, contendedRowsOf } from './contended-rows.ts'
 
 /**
@@ -129,7 +129,7 @@ function newAttempt(requests: Attempt['requests'], deferredRequests: Attempt['de
 
 export class LockContention {
   readonly #log: ConflictLog
-  readonly #stalls: Stalls
+  readonly #stalls: StallObserver
   readonly #handlerTimeoutMs: number
   readonly #lockRequests = new Map<string, LockRequest>()
   /**
@@ -160,7 +160,7 @@ export class LockContention {
   #attempt = newAttempt(new Map())
   #skipsCooldown = false
 
-  constructor(app: string, handlerTimeoutMs: number, stalls: Stalls) {
+  constructor(app: string, handlerTimeoutMs: number, stalls: StallObserver) {
     this.#stalls = stalls
     this.#log = new ConflictLog(app)
     this.#handlerTimeoutMs = handlerTimeoutMs

@@ -26,7 +26,7 @@ import { type Command, databasesOf, usesDatabase } from '../command.ts'
 import type { WriteHealth } from '../health/write-health.ts'
 import { unavailableDatabase, isFatal, mayBeCausedByCommand } from './retry-policy.ts'
 import { reportRetry } from '../diagnostics.ts'
-import type { Stalls } from '../health/stall-tracker.ts'
+import type { StallObserver } from '../observer.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 /**
@@ -52,7 +52,7 @@ export interface OutageContext {
   readonly definition: Pick<Definition, 'name' | 'commands' | 'databases'>
   readonly backlog: Pick<Backlog, 'refuse' | 'commandLists' | 'hasMore'>
   readonly writeHealth: Pick<WriteHealth, 'recordFailure'>
-  readonly stalls: Stalls
+  readonly stalls: StallObserver
   /**
    * This lock is held from the start of an attempt to apply a batch until the attempt has failed, or the `committed`
    * callback has resolved. See `Loop.betweenBatches`.

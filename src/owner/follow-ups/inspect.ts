@@ -17,12 +17,12 @@ import { checkInteger } from '../../std/options/bounds.ts'
 import { cancelCommand } from '../../app/cancel-command.ts'
 import { isName } from '../../app/command.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import type { Loop } from '../batch-loop.ts'
-import { yieldToLoop } from '../history/summaries.ts'
+import type { BatchLoop } from '../batch-loop.ts'
 import type { FailingPerform } from './failing-performs.ts'
 import type { FollowUps } from './follow-ups.ts'
 import { withKnownPlaceholders } from './placeholders.ts'
 import { isFollowUpName } from './send.ts'
+import { endOfTurn } from '../../std/async/coalescer.ts'
 
 export const listLimitMax = 10_000
 const dayMs = 86_400_000
@@ -44,7 +44,7 @@ export interface InspectionDependencies {
   readonly followUps: FollowUps
   readonly home: Home
   readonly backlog: Backlog
-  readonly loop: Pick<Loop, 'betweenBatches'>
+  readonly loop: Pick<BatchLoop, 'betweenBatches'>
 }
 
 export class FollowUpInspection {
@@ -78,7 +78,7 @@ export class FollowUpInspection {
     const until = name === undefined && (command ?? key) !== undefined ? await store.rangeEnd(after) : undefined
     const rows = until === null ? [] : await store.list({ after, until, limit, name, command, key })
     const part = { followUps: rows.map((row) => this.#viewOf(row)), next: rows.at(-1)?.number ?? until ?? null }
-    if (part.next !== null) await yieldToLoop()
+    if (part.next !== null) await endOfTurn()
     return part
   }
 
@@ -97,7 +97,7 @@ export class FollowUpInspection {
       const last = due.rows.at(-1)
       if (due.isFull && last !== undefined && (end === undefined || byTime(last, end) < 0)) end = last
       rows = [...rows, ...due.rows].sort(byTime).filter((row, index) => index <= limit && byTime(row, end ?? row) <= 0)
-      await yieldToLoop()
+      await endOfTurn()
     }
     const now = followUps.now()
     const schedules: Agenda['schedules'][number][] = []
@@ -118,7 +118,7 @@ export class FollowUpInspection {
     for (const time of this.#dependencies.followUps.schedules.timesOf(schedule, from, from + dayMs)) {
       if (times.push(time) === scheduleTimesMax) break
       if (performance.now() < sliceEndsAt) continue
-      await yieldToLoop()
+      await endOfTurn()
       sliceEndsAt = performance.now() + sliceMs
     }
     return times
@@ -136,7 +136,7 @@ export class FollowUpInspection {
       const rows: StoredFollowUp[] = await home.followUps.list({ after, limit: sentPageRows })
       found.push(...rows.filter(({ cause, due }) => due !== null && cause.schedule === undefined && cause.position === position))
       after = rows.at(-1)?.number
-      await yieldToLoop()
+      await endOfTurn()
     }
     return found.slice(0, limit).map((row) => this.#viewOf(row))
   }

@@ -2,7 +2,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { afterTest, codeOf, createNotesApp, startForTest } from '../../../test/support/apps.ts'
 import { noCounts } from '../../home/contract.ts'
-import { diagnose, type DiagnosedNode } from '../../link/app-health-diagnostics.ts'
+import { diagnose, type DiagnosedNode } from '../../operate/doctor/app-health-diagnostics.ts'
 import { AdmissionControl } from '../admission/admission-control.ts'
 import { ExhaustedLimits } from './exhausted-limits.ts'
 

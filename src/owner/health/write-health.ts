@@ -25,7 +25,6 @@ import type { Lifetime } from '../../std/async/lifetime.ts'
 import { usesDatabase } from '../command.ts'
 import { ProbeBackoff } from './probe-backoff.ts'
 import { isFatal, isOutage } from '../failures/retry-policy.ts'
-import { storageFaultOf } from './health-metrics.ts'
 
 /**
  * If a health probe fails because the database server has no connections left, the server still counts as healthy if a
@@ -166,4 +165,16 @@ function diskFullErrorOf(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
   if (error.code !== 'disk-full') return diskFullErrorOf(error.cause)
   return isTemporaryFileError(error) ? null : error
+}
+
+/**
+ * Returns the kind of storage fault that an error or its cause indicates. Returns null if the error affects only one
+ * command or transaction.
+ */
+export function storageFaultOf(error: unknown): StorageFault | null {
+  if (!HeadraceError.is(error)) return null
+  if (isOutOfConnections(error)) return 'crowded'
+  if (error.code === 'disk-full') return isTemporaryFileError(error) ? null : 'full'
+  if (error.code === 'sql-busy') return 'locked'
+  return storageFaultOf(error.cause) ?? (error.code === 'engine-unavailable' ? 'away' : null)
 }

@@ -10,7 +10,6 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { stringifyWithoutLoss } from '../../std/json/lost-values.ts'
 import { isQueryRejection } from '../../watch/contract.ts'
-import { createIndexAdvisor } from '../costs/index-advice.ts'
 import { beginLiveLoad } from '../live/nested-queries.ts'
 import { createReadRecorders, type ReadRecorder } from '../live/read-recorder.ts'
 import { readHandles } from '../tables/unbatched-access.ts'
@@ -21,12 +20,6 @@ import { isCalledByRankedRun, RunRank } from './run-rank.ts'
 export function createQueryLoader({ name: app, queries, databases }: Definition, readers: Readers, isAppInProcess = false): QueryLoader {
   const createRecorder = createReadRecorders(databases, (name) => readers.database(name))
   return {
-    indexFindings: createIndexAdvisor({
-      kind: 'Query',
-      handlers: queries,
-      databases,
-      open: async () => ({ database: (name) => readers.database(name), close: async () => {} }),
-    }),
     async load(message, timeoutMs) {
       const { query: name, tenant, silences = 0 } = message
       readers.observeTimeouts(silences)

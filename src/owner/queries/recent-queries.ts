@@ -1,54 +1,44 @@
 /** Sums up the calls of each query over the last 50 to 60 seconds. All times are on the monotonic clock. */
 import type { QueryActivity } from '../../link/history-contract.ts'
-import { rounded } from '../history/activity-samples.ts'
+import { entryOf } from '../../std/collections/entry-of.ts'
+import { RollingWindow } from '../../std/collections/rolling-window.ts'
+import { rounded } from '../../std/text/format.ts'
 
-const periodMs = 10_000
-const periodsMax = 6
-
-interface Period {
-  readonly index: number
-  calls: number
-  failed: number
-  totalMs: number
-  maxMs: number
-}
+const noCalls = () => ({ calls: 0, failed: 0, totalMs: 0, maxMs: 0 })
+type Calls = ReturnType<typeof noCalls>
 
 export class RecentQueries {
-  /** The periods of each query, newest first. */
-  readonly #periods = new Map<string, Period[]>()
-  readonly #startedAt: number
+  readonly #window: RollingWindow<Map<string, Calls>>
 
   constructor(now: number) {
-    this.#startedAt = now
+    this.#window = new RollingWindow(10_000, 6, now, () => new Map())
   }
 
   record(query: string, now: number, ms: number, ok: boolean): void {
-    const index = Math.floor(now / periodMs)
-    const periods = this.#periods.get(query) ?? []
-    let period = periods[0]
-    if (period?.index !== index) {
-      period = { index, calls: 0, failed: 0, totalMs: 0, maxMs: 0 }
-      this.#periods.set(query, [period, ...periods].slice(0, periodsMax))
-    }
-    period.calls += 1
-    period.totalMs += ms
-    if (ms > period.maxMs) period.maxMs = ms
-    if (!ok) period.failed += 1
+    add(entryOf(this.#window.at(now), query, noCalls), { calls: 1, failed: ok ? 0 : 1, totalMs: ms, maxMs: ms })
   }
 
   /** Returns the slowest query first. */
   list(now: number): QueryActivity[] {
-    const first = Math.floor(now / periodMs) - periodsMax + 1
-    const seconds = Math.max(1, (now - Math.max(this.#startedAt, first * periodMs)) / 1_000)
-    const queries = [...this.#periods].flatMap(([query, all]): QueryActivity[] => {
-      const periods = all.filter(({ index }) => index >= first)
-      if (periods.length === 0) return []
-      const sum = (name: 'calls' | 'failed' | 'totalMs'): number => periods.reduce((total, period) => total + period[name], 0)
-      const maxMs = rounded(Math.max(...periods.map((period) => period.maxMs)))
-      return [
-        { query, perSecond: rounded(sum('calls') / seconds), meanMs: rounded(sum('totalMs') / sum('calls')), maxMs, failed: sum('failed') },
-      ]
-    })
-    return queries.sort((a, b) => b.meanMs - a.meanMs)
+    const { periods, overMs } = this.#window.read(now)
+    const seconds = Math.max(1, overMs / 1_000)
+    const sums = new Map<string, Calls>()
+    for (const period of periods) for (const [query, calls] of period) add(entryOf(sums, query, noCalls), calls)
+    return [...sums]
+      .map(([query, { calls, failed, totalMs, maxMs }]) => ({
+        query,
+        perSecond: rounded(calls / seconds),
+        meanMs: rounded(totalMs / calls),
+        maxMs: rounded(maxMs),
+        failed,
+      }))
+      .sort((a, b) => b.meanMs - a.meanMs)
   }
+}
+
+function add(sum: Calls, { calls, failed, totalMs, maxMs }: Calls): void {
+  sum.calls += calls
+  sum.failed += failed
+  sum.totalMs += totalMs
+  sum.maxMs = Math.max(sum.maxMs, maxMs)
 }

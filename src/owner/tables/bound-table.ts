@@ -1,7 +1,7 @@
 /** A declared table, as one group of commands uses it. `bound-tables.ts` creates these objects. */
 import type { Database } from '../../databases/contract.ts'
 import type { TableCatalog, TableSchema } from '../../databases/table-contract.ts'
-import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { Fallback } from '../batch/cost-accounting.ts'
 import type { RelatedChange } from './cascades.ts'
 import type { InsertTimes } from './insert-times.ts'
 

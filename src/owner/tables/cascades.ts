@@ -6,7 +6,7 @@
  * reach a declared table count. They are found from the keys of the declared tables, and `HiddenChildOrder` in `write-buffer.ts` covers the rest.
  */
 import type { ColumnSchema, TableSchema } from '../../databases/table-contract.ts'
-import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { Fallback } from '../batch/cost-accounting.ts'
 
 /** A delete, or the columns that an update sets. At least one of them is `isRelated` or `isIndexed`. */
 export type RelatedChange = 'delete' | readonly ColumnSchema[]

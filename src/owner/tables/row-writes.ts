@@ -5,7 +5,7 @@
 import type { InternalSelectOptions, ReadDatabase, Row, SqlValue } from '../../databases/contract.ts'
 import { bufferedRows } from '../../databases/sql/database-method-calls.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
-import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { Fallback } from '../batch/cost-accounting.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { PredictedRow } from './bound-tables.ts'
 import { recordDefaultTimes } from './default-time-bounds.ts'

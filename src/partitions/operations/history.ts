@@ -12,10 +12,10 @@ import type {
   RejectionFilter,
   RejectionList,
 } from '../../link/history-contract.ts'
-import { rounded } from '../../owner/history/activity-samples.ts'
-import { hotKeysMax } from '../../owner/history/activity.ts'
-import { withFlow } from '../../owner/history/flow.ts'
-import { newestFirst } from '../../owner/history/rejections.ts'
+import { rounded } from '../../std/text/format.ts'
+import { hotKeysMax } from '../../operate/history/activity.ts'
+import { withFlow } from '../../operate/history/flow.ts'
+import { newestFirst } from '../../operate/history/rejections.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { lowestHead, type OwnerRequest, type Owners, type RequestOptions, sumOf } from './owners.ts'

@@ -57,3 +57,6 @@ export function formatZonedTime(ms: number, timeZone: string): string {
   // The Swedish format is that of ISO 8601.
   return `${weekday} ${date.toLocaleString('sv-SE', { timeZone }).replace(/:00$/, '')} ${timeZone}`
 }
+
+/** Rounds to three decimals, which keeps JSON documents short. */
+export const rounded = (value: number): number => Math.round(value * 1_000) / 1_000

@@ -1,7 +1,7 @@
 /** The frame around the pages: the navigation, and the data that every page shares. */
 import { useEffect, useRef } from 'preact/hooks'
 import type { ConsoleApp } from '../../edge/console/contract.ts'
-import type { AttentionGroup } from '../../link/attention-contract.ts'
+import type { AttentionGroup } from '../../std/attention-contract.ts'
 import { formatCount } from '../../std/text/format.ts'
 import { Icon } from './components/icon.tsx'
 import { Empty, Loaded } from './components/states.tsx'

@@ -3,7 +3,7 @@
  * gathers the evidence, and refuses the verdicts that contradict it. `resolution-advice.ts` says which verdict is
  * safe if home cannot be queried.
  */
-import type { AttentionItem, AttentionResult, AttentionSource, ComponentGroup } from '../../../link/attention-contract.ts'
+import type { AttentionItem, AttentionResult, AttentionSource, ComponentGroup } from '../../../std/attention-contract.ts'
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
 import { Semaphore } from '../../../std/async/semaphore.ts'
 import { digestOfNames, fieldsOfRef, locationOf, refOf, resultOf } from '../../../std/attention-sources.ts'

@@ -2,7 +2,7 @@
  * Operator tools for a saga log: list the runs, show their progress, show why a run is parked, and redrive a parked
  * run. These functions need no orchestrator.
  */
-import type { AttentionItem, AttentionResult, AttentionSource, ComponentGroup } from '../../../link/attention-contract.ts'
+import type { AttentionItem, AttentionResult, AttentionSource, ComponentGroup } from '../../../std/attention-contract.ts'
 import { pause } from '../../../std/async/backoff.ts'
 import { digestOfNames, fieldsOfRef, locationOf, payloadOf, refOf, resultOf } from '../../../std/attention-sources.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'

@@ -1,6 +1,6 @@
 /** Shows a live status line for each node when the demo has several nodes. The line contains the node's request rate and its role. */
 import type { NodeStatus } from '../../../link/contract.ts'
-import { roleOf } from '../../../link/nodes/inspect.ts'
+import { roleOf } from '../../../operate/nodes/inspect.ts'
 import { formatCount } from '../../../std/text/format.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { parseSamples } from '../shell/prometheus-text.ts'

@@ -15,7 +15,7 @@ import {
   iterateDeadLetters,
   listMatching,
   type Page,
-} from '../../../link/dead-letters/inspect.ts'
+} from '../../../operate/dead-letters/inspect.ts'
 import { localDeadLetters } from '../shell/home-reader.ts'
 import { CliError, exitCodes, exitCodesHelp, usageError } from '../shell/exit-codes.ts'
 import { substituteKeyOf } from '../../../home/follow-up-contract.ts'

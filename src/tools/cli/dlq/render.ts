@@ -1,5 +1,5 @@
 /** Formats groups of dead letters, and the filter that selected them. */
-import type { DeadLetterFilter, ErrorGroups } from '../../../link/dead-letters/inspect.ts'
+import type { DeadLetterFilter, ErrorGroups } from '../../../operate/dead-letters/inspect.ts'
 import { formatCount, formatDuration, pluralize } from '../../../std/text/format.ts'
 import { shellWord } from '../../../std/text/shell-quoting.ts'
 import { truncateText, type Terminal } from '../shell/terminal.ts'

@@ -2,7 +2,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { expect, test } from 'vitest'
 import { createNotesApp, startForTest } from '../../../../test/support/apps.ts'
-import { outcomeCosts } from '../../../owner/capacity/outcome-storage-costs.ts'
+import { outcomeCosts } from '../../../operate/models/outcome-storage-costs.ts'
 import { checkCapacity } from './capacity.ts'
 
 test('the doctor counts the free pages in home as available capacity, while a node is running', async () => {

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { limitTable } from '../../../app/options.ts'
 import { partitionFoldersIn } from '../../../home/sqlite/partition-layout.ts'
 import type { Finding } from '../../../link/doctor-report-contract.ts'
-import { checkSustainableRate, diskForOutcomes } from '../../../owner/capacity/sustainable-rate.ts'
+import { checkSustainableRate, diskForOutcomes } from '../../../operate/capacity/sustainable-rate.ts'
 import { diskUsage, memoryBytes } from '../../../std/os/machine.ts'
 import { nearestExistingFolder } from './disk.ts'
 

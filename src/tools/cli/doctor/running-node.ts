@@ -4,7 +4,7 @@
  */
 import type { BlockedKey, DeadLetter } from '../../../home/contract.ts'
 import type { NodeStatus, OwnerStatus } from '../../../link/contract.ts'
-import { diagnose } from '../../../link/app-health-diagnostics.ts'
+import { diagnose } from '../../../operate/doctor/app-health-diagnostics.ts'
 import type { Report } from '../../../link/doctor-report-contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { fieldOf } from '../../../std/errors/thrown-values.ts'

@@ -1,7 +1,7 @@
 /** Defines `headrace nodes`, which lists the nodes that share a home, and controls which nodes receive requests. */
 import type { Command } from 'commander'
-import { partitionsLabel } from '../../../link/cluster-diagnostics.ts'
-import { roleOf } from '../../../link/nodes/inspect.ts'
+import { partitionsLabel } from '../../../operate/doctor/cluster-diagnostics.ts'
+import { roleOf } from '../../../operate/nodes/inspect.ts'
 import type { PartitionView } from '../../../link/partition-contract.ts'
 import { groupBy } from '../../../std/collections/group-by.ts'
 import { formatCount, formatDuration } from '../../../std/text/format.ts'

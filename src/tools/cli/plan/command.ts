@@ -4,7 +4,7 @@
  */
 import { type Command, InvalidArgumentError } from 'commander'
 import { limitTable } from '../../../app/options.ts'
-import { smallResultBytes } from '../../../owner/capacity/outcome-storage-costs.ts'
+import { smallResultBytes } from '../../../operate/models/outcome-storage-costs.ts'
 import { assumed } from '../../../operate/models/partition-capacity.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'

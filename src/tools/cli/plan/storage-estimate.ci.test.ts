@@ -10,7 +10,7 @@ import {
   outcomeCosts,
   outcomesWarnShare,
   smallResultBytes,
-} from '../../../owner/capacity/outcome-storage-costs.ts'
+} from '../../../operate/models/outcome-storage-costs.ts'
 import { formatCount } from '../../../std/text/format.ts'
 import { homeTitles, type StoragePlan, computeStoragePlan, storageRows } from './storage-estimate.ts'
 

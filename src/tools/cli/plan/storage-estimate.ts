@@ -10,7 +10,7 @@ import {
   outcomesWarnShare,
   type Capacity,
   capacityFor,
-} from '../../../owner/capacity/outcome-storage-costs.ts'
+} from '../../../operate/models/outcome-storage-costs.ts'
 import { formatBytes, formatCount, formatDuration, formatPeriod } from '../../../std/text/format.ts'
 import { formatTable, type Terminal } from '../shell/terminal.ts'
 

@@ -1,6 +1,6 @@
 /** Inspects a running node through its admin routes. */
-import type { DeadLetterInspection, Page } from '../../../link/dead-letters/inspect.ts'
-import type { NodeInspection } from '../../../link/nodes/inspect.ts'
+import type { DeadLetterInspection, Page } from '../../../operate/dead-letters/inspect.ts'
+import type { NodeInspection } from '../../../operate/nodes/inspect.ts'
 import { type RemoteOptions, requestNodeJson } from './node-requests.ts'
 
 const queryOf = ({ after, limit, bytesMax }: Page): string =>

@@ -8,7 +8,7 @@ import type {
   AttentionItem,
   AttentionKind,
   AttentionResult,
-} from '../../../../src/link/attention-contract.ts'
+} from '../../../../src/std/attention-contract.ts'
 import type { Link } from '../../../../src/link/contract.ts'
 import type { Finding, Report } from '../../../../src/link/doctor-report-contract.ts'
 import { adminRoutes } from '../../../../src/edge/routes/admin.ts'

@@ -1,5 +1,5 @@
 /** The buttons that repair one item or many. */
-import type { AttentionAction, AttentionItem, AttentionKind, AttentionResult } from '../../../../link/attention-contract.ts'
+import type { AttentionAction, AttentionItem, AttentionKind, AttentionResult } from '../../../../std/attention-contract.ts'
 import { pluralize } from '../../../../std/text/format.ts'
 import type { Confirmation, Report } from '../../components/confirm.tsx'
 import { post } from '../../state/api.ts'

@@ -1,6 +1,6 @@
 /** The items of one kind. The operator can narrow them to one cause, and select many at once. */
 import { useMemo, useState } from 'preact/hooks'
-import type { AttentionGroup, AttentionItem, AttentionKind } from '../../../../link/attention-contract.ts'
+import type { AttentionGroup, AttentionItem, AttentionKind } from '../../../../std/attention-contract.ts'
 import { groupBy } from '../../../../std/collections/group-by.ts'
 import { errorPattern } from '../../../../std/errors/error-pattern.ts'
 import { formatCount } from '../../../../std/text/format.ts'

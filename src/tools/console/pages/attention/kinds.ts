@@ -1,5 +1,5 @@
 /** The words for each kind of item that needs attention, and for each action. */
-import type { AttentionAction, AttentionKind } from '../../../../link/attention-contract.ts'
+import type { AttentionAction, AttentionKind } from '../../../../std/attention-contract.ts'
 
 interface KindWords {
   readonly title: string

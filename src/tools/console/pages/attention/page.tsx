@@ -1,6 +1,6 @@
 /** Everything that waits for an operator, grouped by its kind. */
 import { useEffect } from 'preact/hooks'
-import type { AttentionGroup } from '../../../../link/attention-contract.ts'
+import type { AttentionGroup } from '../../../../std/attention-contract.ts'
 import { useConfirmation } from '../../components/confirm.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { PageHeading } from '../../components/layout.tsx'
