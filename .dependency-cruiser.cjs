@@ -1,12 +1,12 @@
 /**
  * Defines which folder may import which other folders. Product code imports only from lower layers, and type imports
- * count as imports. There is one exception: every folder may import the types of a contract (`contract.ts`,
- * `*-contract.ts`). Tests may import anything.
+ * count as imports. Tests may import anything.
  */
 
 /**
  * The folders of src, from the lowest layer to the highest. Each entry lists the folders that the folder may import in
- * addition to `std`. ARCHITECTURE.md has a diagram of these layers.
+ * addition to `std`. A folder may also import the types of any lower folder's contracts (`contract.ts`, `*-contract.ts`).
+ * `entries` is above all of them.
  */
 const mayImport = {
   std: [],
@@ -49,6 +49,8 @@ const mayImport = {
   ],
 }
 
+mayImport['tools/cli'] = Object.keys(mayImport).slice(1)
+
 const folders = Object.keys(mayImport)
 for (const [level, folder] of folders.entries()) {
   const above = mayImport[folder].find((other) => !folders.slice(0, level).includes(other))
@@ -81,15 +83,16 @@ const competitors = `^(?:${Object.keys(require('./bench/package.json').devDepend
 
 module.exports = {
   forbidden: [
-    ...Object.entries(mayImport).flatMap(([folder, others]) => {
+    ...Object.entries(mayImport).flatMap(([folder, others], level) => {
       const rule = {
-        comment: `src/${folder} may import ${['std', ...others].join(', ')}, and the types of contracts.`,
+        comment: `src/${folder} may import ${['std', ...others].join(', ')}, and the types of lower contracts.`,
         severity: 'error',
         from: { path: inFolders(folder), pathNot: test },
       }
       const allowed = inFolders('std', folder, ...others)
+      const lowerContract = `(?=${contract})${inFolders(...folders.slice(0, level + 1))}`
       return [
-        { ...rule, name: `${folder}-imports-downwards`, to: { path: '^src/', pathNot: [allowed, contract] } },
+        { ...rule, name: `${folder}-imports-downwards`, to: { path: '^src/', pathNot: [allowed, lowerContract] } },
         {
           ...rule,
           name: `${folder}-imports-contracts-as-types`,

@@ -80,11 +80,11 @@ function plantsOf(pattern, plant) {
 const plants = {
   ...plantsOf(/(.+)-imports-downwards$/, ([, folder]) => [
     `src/${folder}/planted.ts`,
-    `import type { Target } from '${path.posix.relative(folder, 'tools/cli')}/target.ts'`,
+    `import type { Target } from '${path.posix.relative(folder, 'entries')}/contract.ts'`,
   ]),
   ...plantsOf(/(.+)-imports-contracts-as-types$/, ([, folder]) => [
     `src/${folder}/planted-value.ts`,
-    `import { target } from '${path.posix.relative(folder, 'tools/cli')}/contract.ts'`,
+    `import { target } from '${path.posix.relative(folder, 'entries')}/contract.ts'`,
   ]),
   ...plantsOf(/(.+)-has-its-client$/, ([, engine], { to }) => [
     `src/components/queue/no${engine}.ts`,
@@ -114,9 +114,9 @@ async function blindRules() {
       fs.mkdirSync(path.dirname(path.join(baseDir, file)), { recursive: true })
       fs.writeFileSync(path.join(baseDir, file), `${text}\n`)
     }
-    const targets = ['tools/cli', 'components/queue', 'owner', 'components/lock/redis']
+    const targets = ['components/queue', 'owner', 'components/lock/redis']
     for (const folder of targets) write(`src/${folder}/target.ts`, 'export const target = 1\nexport type Target = 1')
-    for (const file of ['src/tools/cli/contract.ts', 'src/components/queue/target.test.ts', 'bench/target.ts', 'dist/target.js'])
+    for (const file of ['src/entries/contract.ts', 'src/components/queue/target.test.ts', 'bench/target.ts', 'dist/target.js'])
       write(file, 'export const target = 1')
     write('src/components/queue/circle-back.ts', "import type { Circle } from './circle.ts'\nexport type Other = Circle")
     for (const [file, text] of Object.values(plants)) write(file, text)

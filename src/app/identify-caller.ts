@@ -6,7 +6,6 @@
  * is applied later.
  */
 import type { FastifyRequest } from 'fastify'
-import type { IdentityRule, Sender } from '../link/contract.ts'
 import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
@@ -14,6 +13,22 @@ import { isThenable } from '../std/async/thenable.ts'
 import type { Rejected } from './command.ts'
 import type { Limits } from './options.ts'
 import { withUserCodeTimeout } from './user-code-timeout.ts'
+
+/** The identity of the sender of a command or query, as determined by the app's `identify`. A client cannot set it. */
+export interface Sender {
+  /** The tenant that the sender's command ids and outcomes belong to. */
+  readonly tenant: string
+  /** The caller's identity that handlers receive, as JSON text. An empty string means no identity. */
+  readonly caller: string
+}
+
+/** The settings that an edge needs to have the app identify a caller. */
+export interface IdentityRule {
+  /** The names of the request headers that are forwarded to `identify`, in lower case. */
+  readonly headers: readonly string[]
+  /** How long the result of `identify` may be cached for the same header values, in milliseconds. */
+  readonly keepMs: number
+}
 
 export interface CallerRequest {
   /** The request headers that the app lists in `identify.headers`. Headers that the client did not send are absent. */

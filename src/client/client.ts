@@ -1,5 +1,5 @@
 /** Defines `createClient`, which returns an object whose methods send an app's commands and queries to its nodes over HTTP. */
-import type { App } from '../app/contract.ts'
+import type { App } from '../process/app-contract.ts'
 import { findUnknownName, unknownNameMessage } from '../std/options/option-names.ts'
 import { fieldOf } from '../std/errors/thrown-values.ts'
 import { type Call, checkUrlLength, sendCommand, sendQuery, waitAbortedError } from './send-and-wait.ts'

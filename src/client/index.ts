@@ -16,4 +16,4 @@ export type {
   WatchSnapshot,
   WithAnyHeaders,
 } from './types.ts'
-export type { Outcome } from '../app/contract.ts'
+export type { Outcome } from '../process/app-contract.ts'

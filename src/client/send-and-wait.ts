@@ -1,5 +1,5 @@
 /** Performs one client call: sends a command and waits for its outcome, or runs a query. */
-import type { Outcome } from '../app/contract.ts'
+import type { Outcome } from '../process/app-contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import { ClientError, type ClientErrorOptions } from './error.ts'
 import type { Reply } from './single-request.ts'

@@ -1,7 +1,7 @@
 /** Type tests for the client. The names, inputs, results and rejection codes of the app are inferred from the app's type alone. */
 import { describe, expectTypeOf, it } from 'vitest'
 import { z } from 'zod'
-import type { Outcome } from '../app/contract.ts'
+import type { Outcome } from '../process/app-contract.ts'
 import { accept, command, defineApp, query, reject } from '../entries/index.ts'
 import type { AnyCommand } from '../app/command.ts'
 import { type Client, createClient, type ClientError, type Fetch, watch } from './index.ts'

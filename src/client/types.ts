@@ -2,7 +2,7 @@
  * Derives the type of a client from the type of an app. For example, the app's command `order.buy` becomes the method
  * `client.order.buy`.
  */
-import type { App, Outcome } from '../app/contract.ts'
+import type { App, Outcome } from '../process/app-contract.ts'
 import type { Received } from '../std/json/received-type.ts'
 import type { ClientError } from './error.ts'
 

@@ -16,7 +16,6 @@ import {
   type CommandAddress,
   type CommandMessage,
   routingRules,
-  type IdentityRule,
   type Link,
   type Operations,
   type OutcomeState,
@@ -24,11 +23,11 @@ import {
   ownerOperationNames,
   type QueryMessage,
   type Readiness,
-  type Sender,
   type Settled,
   type Taken,
   type WatchMessage,
 } from '../link/contract.ts'
+import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 import { componentOperations } from '../operate/attention/component-attention.ts'
 import { callOperation, createOperations } from '../link/forward.ts'
 import { ownerExitedError } from '../link/outbound-calls.ts'

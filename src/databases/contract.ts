@@ -9,16 +9,15 @@
  * Two values are the same key if they are equal under the column's type and collation. The result is as if the rows
  * were applied one at a time, in the given order. `test/support/databases/key-conformance.ts` tests both rules.
  */
-export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
+import type { Row, SqlValue } from '../std/sql-values.ts'
+
+export type { Row, SqlValue }
 
 /**
  * A value that can be bound in the `sql` template. Use an array as in `in (${ids})`. On PostgreSQL, an array also works
  * in `any(${ids})` and `${tags}::text[]`.
  */
 export type SqlParameter = SqlValue | readonly SqlValue[]
-
-/** A row, keyed by column name. Integers beyond 2^53 are returned as bigint, and blobs as Uint8Array. */
-export type Row = Readonly<Record<string, SqlValue>>
 
 /** The constraint for row types. Unlike `Row`, it also accepts an interface, which TypeScript does not consider assignable to `Row`. */
 export type RowOf<R> = { readonly [Column in keyof R]: SqlValue }

@@ -1,11 +1,11 @@
 /** `headrace`: the main entry point. It exports the API for defining an app with its commands, queries and tables. */
 import type { AnyCommand } from '../app/command.ts'
-import type { App } from '../app/contract.ts'
+import type { App } from '../process/app-contract.ts'
 import { type AppDefinition, checkedDefinition } from '../app/definition.ts'
 import type { AnyQuery } from '../app/query.ts'
 import { HeadraceApp } from '../process/headrace-app.ts'
 
-export type { App, DeadLetterBox, Enqueued, FollowUpBox, Outcome, StartOptions, SubmitOptions } from '../app/contract.ts'
+export type { App, DeadLetterBox, Enqueued, FollowUpBox, Outcome, StartOptions, SubmitOptions } from '../process/app-contract.ts'
 export type {
   Accepted,
   AcceptOptions,
@@ -79,7 +79,7 @@ export type {
   SqlValue,
   UpsertOptions,
 } from '../databases/contract.ts'
-export type { AppStatus, Gateway, InPartition, LedgerCounts, OutcomeState, Receipt } from '../deprecated/app/contract.ts'
+export type { AppStatus, Gateway, InPartition, LedgerCounts, OutcomeState, Receipt } from '../deprecated/process/app-contract.ts'
 export type { OldLimits } from '../deprecated/app/options.ts'
 export type { BlockedKey, DeadLetter, HomeCounts, OutcomeStatus } from '../home/contract.ts'
 export type { FollowUpCause, FollowUpFailure, FollowUpOrigin } from '../home/follow-up-contract.ts'

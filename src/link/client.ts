@@ -23,7 +23,6 @@ import {
   type CommandAddress,
   type CommandMessage,
   routingRules,
-  type IdentityRule,
   type Link,
   type OperationName,
   type Operations,
@@ -31,10 +30,10 @@ import {
   operationNames,
   type QueryMessage,
   type RequestName,
-  type Sender,
   type Settled,
   type WatchMessage,
 } from './contract.ts'
+import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 import { protocolError, fitsFrame, type Frame, FrameWriter, textBytesMax } from './frames.ts'
 import { ReconnectingSocket } from './reconnecting-socket.ts'
 import { createOperations } from './forward.ts'

@@ -26,25 +26,10 @@ import type { FollowUpPage, NamedFollowUp, PartitionView, Routes } from './parti
 import type { FoundSteps, StepSearch } from './flow-contract.ts'
 import type { Activity, CommandFilter, CommandPage, CommandStory, RejectionFilter, RejectionList } from './history-contract.ts'
 import type { WatchFields, WatchReply } from './watch-contract.ts'
+import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 
 /** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
 export const unavailableMsMax = 30_000
-
-/** The identity of the sender of a command or query, as determined by the app's `identify`. A client cannot set it. */
-export interface Sender {
-  /** The tenant that the sender's command ids and outcomes belong to. */
-  readonly tenant: string
-  /** The caller's identity that handlers receive, as JSON text. An empty string means no identity. */
-  readonly caller: string
-}
-
-/** The settings that an edge needs to have the app identify a caller. */
-export interface IdentityRule {
-  /** The names of the request headers that are forwarded to `identify`, in lower case. */
-  readonly headers: readonly string[]
-  /** How long the result of `identify` may be cached for the same header values, in milliseconds. */
-  readonly keepMs: number
-}
 
 /** A command as it is sent to the owner. Its data is unparsed text, because the edge does not know the app's schemas. */
 export interface CommandMessage extends Sender {

@@ -1,7 +1,8 @@
 /** What the owner exchanges with the code that calls `perform`, which may run in another process. */
 import type { NextAttempt } from '../app/perform-retry.ts'
 import type { FollowUpFailure } from '../home/follow-up-contract.ts'
-import type { QueryMessage, Sender } from './contract.ts'
+import type { QueryMessage } from './contract.ts'
+import type { Sender } from '../app/identify-caller.ts'
 
 /** One call of `perform`, as plain data. */
 export interface PerformCall extends Sender {
@@ -39,3 +40,13 @@ export interface PerformHost {
 
 /** Runs one call of `perform`, in this process or in another. Never rejects. */
 export type PerformRunner = (call: PerformCall, host: PerformHost) => Promise<PerformEnd>
+
+declare module '../std/diagnostics.ts' {
+  interface DiagnosticEvents {
+    /**
+     * `perform` is about to be called in this process. A tracing subscriber may replace `run` with a wrapper, which must
+     * call the original once and pass on its result.
+     */
+    'headrace:perform-call': { readonly call: PerformCall; run: () => Promise<unknown> }
+  }
+}

@@ -3,7 +3,8 @@
  * wait in order of arrival, within the limits of the waiting room, because every buyer of a crowd needs a check.
  */
 import { type Limits, limitTable } from '../app/options.ts'
-import type { Link, Sender } from '../link/contract.ts'
+import type { Link } from '../link/contract.ts'
+import type { Sender } from '../app/identify-caller.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { FifoSet } from '../std/collections/fifo-set.ts'
 import { HeadraceError } from '../std/errors/errors.ts'

@@ -1,5 +1,5 @@
 /** Publishes batches, outcomes, dead letters, retries and refusals on the diagnostics channels. */
-import type { StoredOutcome } from '../home/contract.ts'
+import type { Entry, StoredOutcome } from '../home/contract.ts'
 import type { CommandAddress } from '../link/contract.ts'
 import { publish } from '../std/diagnostics.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
@@ -44,4 +44,23 @@ export function reportRefusal(app: string, { command, tenant, id }: CommandAddre
 
 function codeOf({ status, body }: StoredOutcome): string | null {
   return status === 'committed' ? null : ((JSON.parse(body) as { code?: string }).code ?? null)
+}
+
+declare module '../std/diagnostics.ts' {
+  interface DiagnosticEvents {
+    /** A batch was applied. `waitMs` is the time that its oldest command waited in the queue. */
+    'headrace:batch': {
+      readonly app: string
+      readonly commands: number
+      readonly ms: number
+      readonly loadMs: number
+      readonly decideMs: number
+      readonly saveMs: number
+      readonly commitMs: number
+      readonly waitMs: number
+      /** The outcome of each command in the batch. `repeated` contains the commands that already had an outcome before this batch. */
+      readonly outcomes: ReadonlyMap<{ readonly entry: Entry; readonly takenAt: number }, StoredOutcome>
+      readonly repeated: ReadonlySet<{ readonly entry: Entry }>
+    }
+  }
 }

@@ -20,18 +20,17 @@ import type {
   Caller,
   CommandAddress,
   CommandMessage,
-  IdentityRule,
   Operations,
   OutcomeState,
   Link,
   OwnerStatus,
   QueryMessage,
   Readiness,
-  Sender,
   Settled,
   Taken,
   WatchMessage,
 } from '../link/contract.ts'
+import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 import type { HealthMetrics } from '../link/health-contract.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
 import type { WatchReply } from '../link/watch-contract.ts'

@@ -18,17 +18,16 @@ import type {
   Caller,
   CommandAddress,
   CommandMessage,
-  IdentityRule,
   Operations,
   OutcomeState,
   OwnerStatus,
   QueryMessage,
   Readiness,
-  Sender,
   Settled,
   Taken,
   WatchMessage,
 } from '../link/contract.ts'
+import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 import { partitionsLabel } from '../operate/doctor/cluster-diagnostics.ts'
 import { callOperation } from '../link/forward.ts'
 import type { FollowUpPage, Routes } from '../link/partition-contract.ts'

@@ -1,7 +1,7 @@
 /** Loads an app's TypeScript or JavaScript file, and finds the app among its exports. */
 import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
-import type { App } from '../app/contract.ts'
+import type { App } from './app-contract.ts'
 import { CompileError } from './loader/decorator-compiler.ts'
 import { importModule } from './loader/import-module.ts'
 import { explainMissingModule } from './loader/missing-module.ts'

@@ -12,7 +12,7 @@
 import { rmSync } from 'node:fs'
 import { connect } from 'node:net'
 import { limitTable } from '../app/options.ts'
-import type { ServedApp } from '../edge/contract.ts'
+import type { ServedApp } from './served-app-contract.ts'
 import { unavailableMsMax, type NodeAddress } from '../link/contract.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'

@@ -3,7 +3,8 @@
  * owner, but carries only queries, `identify` checks, metrics and advice on indexes.
  */
 import { connect } from 'node:net'
-import type { QueryLoader, QueryMessage, Sender } from '../link/contract.ts'
+import type { QueryLoader, QueryMessage } from '../link/contract.ts'
+import type { Sender } from '../app/identify-caller.ts'
 import { LinkClient } from '../link/client.ts'
 import { type Finding, runProbe } from '../link/doctor-report-contract.ts'
 import { ioTimeout } from '../std/async/io-timeout.ts'

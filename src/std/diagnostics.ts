@@ -1,40 +1,18 @@
 /**
  * The events that Headrace's components publish on `node:diagnostics_channel`. An event object is built only if its
- * channel has subscribers. The code in `observe/` turns these events into metrics, traces and logs.
+ * channel has subscribers. `operate/observe` turns these events into metrics, traces and logs. An event that carries
+ * the types of a higher folder is declared in that folder.
  */
 import { type Channel, channel } from 'node:diagnostics_channel'
-import type { Entry, StoredOutcome } from '../home/contract.ts'
 import type { AttentionSource } from './attention-contract.ts'
-import type { Caller, CommandMessage } from '../link/contract.ts'
-import type { PerformCall } from '../link/perform-contract.ts'
-import type { GroupCounts } from '../components/queue/contract.ts'
 
 export interface DiagnosticEvents {
-  /**
-   * A command is about to be sent to the owner. A tracing subscriber may replace `message` with a copy that carries the
-   * trace context, and `caller` with a wrapper that observes the outcome.
-   */
-  'headrace:request': { message: CommandMessage; caller: Caller }
   /** A command was accepted or refused. Also published when an accepted command is refused later because too many commands are waiting. */
   'headrace:admission': {
     readonly app: string
     readonly command: string
     readonly answer: 'taken' | string
     readonly refused?: { readonly tenant: string; readonly id: string; readonly reason: string }
-  }
-  /** A batch was applied. `waitMs` is the time that its oldest command waited in the queue. */
-  'headrace:batch': {
-    readonly app: string
-    readonly commands: number
-    readonly ms: number
-    readonly loadMs: number
-    readonly decideMs: number
-    readonly saveMs: number
-    readonly commitMs: number
-    readonly waitMs: number
-    /** The outcome of each command in the batch. `repeated` contains the commands that already had an outcome before this batch. */
-    readonly outcomes: ReadonlyMap<{ readonly entry: Entry; readonly takenAt: number }, StoredOutcome>
-    readonly repeated: ReadonlySet<{ readonly entry: Entry }>
   }
   /** The cost of the handlers in one attempt to apply a batch, by command name. Also published for a failed attempt. */
   'headrace:costs': {
@@ -77,11 +55,6 @@ export interface DiagnosticEvents {
     /** Where the app's code threw, as in the dead letter. */
     readonly stack?: string | undefined
   }
-  /**
-   * `perform` is about to be called in this process. A tracing subscriber may replace `run` with a wrapper, which must
-   * call the original once and pass on its result.
-   */
-  'headrace:perform-call': { readonly call: PerformCall; run: () => Promise<unknown> }
   /** The owner has learned how a call of `perform` ended. `failure` is null if the call succeeded. */
   'headrace:perform': {
     readonly app: string
@@ -240,11 +213,6 @@ export interface DiagnosticEvents {
     /** The error code, for the event 'refused'. */
     readonly code: string | null
   }
-  /**
-   * Requests the current depth of all queues in this process. Each open queue reports its depth by calling `add`
-   * synchronously, while this event is being published on its diagnostics channel.
-   */
-  'headrace:queue-look': { readonly add: (engine: string, counts: Promise<readonly GroupCounts[]>) => void }
   /**
    * Requests what waits for an operator in this process. Each open queue, orchestrator and coordinator calls `add`
    * synchronously, while this event is being published (see `attention-sources.ts`).

@@ -1,5 +1,6 @@
 /** Defines what live queries need from the query service, and from the code that delivers results to one watcher. */
-import type { QueryMessage, Sender } from '../link/contract.ts'
+import type { QueryMessage } from '../link/contract.ts'
+import type { Sender } from '../app/identify-caller.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 
 export interface QuerySource {

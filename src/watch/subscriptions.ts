@@ -7,7 +7,8 @@
  * the watcher gets no results until it does. After the fourth, the watcher is ended, and can try another node.
  */
 import { type Limits, limitTable } from '../app/options.ts'
-import type { Link, QueryMessage, Sender } from '../link/contract.ts'
+import type { Link, QueryMessage } from '../link/contract.ts'
+import type { Sender } from '../app/identify-caller.ts'
 import { forward } from '../link/forward.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'

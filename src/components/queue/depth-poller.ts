@@ -19,3 +19,13 @@ export class DepthPoller {
     return pending
   }
 }
+
+declare module '../../std/diagnostics.ts' {
+  interface DiagnosticEvents {
+    /**
+     * Requests the current depth of all queues in this process. Each open queue reports its depth by calling `add`
+     * synchronously, while this event is being published on its diagnostics channel.
+     */
+    'headrace:queue-look': { readonly add: (engine: string, counts: Promise<readonly GroupCounts[]>) => void }
+  }
+}

@@ -6,7 +6,7 @@
  * - DATE is a string. DATETIME and TIMESTAMP become a Date with its microseconds, except for a zero date, which stays a string.
  */
 import type { FieldPacket, QueryOptions, ResultSetHeader } from 'mysql2/promise'
-import type { Row, SqlValue } from '../../databases/contract.ts'
+import type { Row, SqlValue } from '../../std/sql-values.ts'
 import { withMicroseconds } from '../../std/precise-dates.ts'
 import { recordStringTypes, type StringType } from '../../std/string-columns.ts'
 import { distinctNames } from '../../std/text/distinct-names.ts'

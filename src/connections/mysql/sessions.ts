@@ -8,7 +8,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { Pool, PoolConnection } from 'mysql2/promise'
-import type { Row } from '../../databases/contract.ts'
+import type { Row } from '../../std/sql-values.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'

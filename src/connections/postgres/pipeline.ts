@@ -9,7 +9,7 @@
  * can handle several results, so a subclass of `Query` sends the pipeline.
  */
 import type { CustomTypesConfig, PoolClient } from 'pg'
-import type { Row } from '../../databases/contract.ts'
+import type { Row } from '../../std/sql-values.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { isConnectionLost, type QueryPhase, OutdatedParameters } from './errors.ts'

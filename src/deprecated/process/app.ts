@@ -1,6 +1,6 @@
 /** Implements the deprecated members of an app object, using the app's link to the owner. */
 import { randomUUID } from 'node:crypto'
-import type { Enqueued } from '../../app/contract.ts'
+import type { Enqueued } from '../../process/app-contract.ts'
 import type { Definition } from '../../app/definition.ts'
 import { serializeInput } from '../../app/input-json.ts'
 import { keyOf } from '../../app/command-key.ts'
@@ -11,7 +11,7 @@ import { partitionOf } from '../../components/queue/partition.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { withOldFields } from '../../std/options/deprecation.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
-import type { AppStatus, Gateway, InPartition, OldApp, OutcomeState, Receipt } from '../app/contract.ts'
+import type { AppStatus, Gateway, InPartition, OldApp, OutcomeState, Receipt } from './app-contract.ts'
 import { oldLimits, type OldLimits } from '../app/options.ts'
 
 export function oldOptionsOf(options: ResolvedOptions): OldApp['options'] {

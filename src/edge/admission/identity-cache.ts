@@ -8,7 +8,8 @@
  * Refusals are not cached, because a refused user may log in a moment later.
  */
 import type { IncomingHttpHeaders } from 'node:http'
-import type { IdentityRule, Link, Sender } from '../../link/contract.ts'
+import type { Link } from '../../link/contract.ts'
+import type { IdentityRule, Sender } from '../../app/identify-caller.ts'
 import { digestOf } from '../../std/hash.ts'
 import type { Request } from '../routes/request-reply-types.ts'
 

@@ -24,7 +24,8 @@
  * outcomes.
  */
 import { Readable } from 'node:stream'
-import type { Caller, Sender, Settled, Taken } from '../../link/contract.ts'
+import type { Caller, Settled, Taken } from '../../link/contract.ts'
+import type { Sender } from '../../app/identify-caller.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { detach } from '../../std/async/detach.ts'

@@ -22,7 +22,8 @@ import { getOutcome } from './outcomes.ts'
 import { resolvePrefix, withServerVariables } from './prefix.ts'
 import { foreignProblem, knownError, problemOf, reportProblem, sendProblem } from './problem-document.ts'
 import { getQuery } from './queries.ts'
-import type { LimitedServer, ServedApp } from '../contract.ts'
+import type { ServedApp } from '../../process/served-app-contract.ts'
+import type { LimitedServer } from '../server/connection-limit.ts'
 
 export interface RouteDependencies {
   readonly served: ServedApp

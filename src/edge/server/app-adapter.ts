@@ -3,7 +3,7 @@
  * so a command that hangs or crashes takes the server down. For an app file, the app runs in separate processes
  * (`src/process`), so such a command only delays requests.
  */
-import type { App } from '../../app/contract.ts'
+import type { App } from '../../process/app-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { forward } from '../../link/forward.ts'
 import { StopDeadline } from '../../link/stop-deadline.ts'
@@ -11,7 +11,7 @@ import { logEvents, type Logger } from '../../operate/observe/log.ts'
 import { createMetrics } from '../../operate/observe/metrics.ts'
 import { NodeProcesses } from '../../process/node-processes.ts'
 import { packageRoot } from '../../process/package-info.ts'
-import type { ServedApp } from '../contract.ts'
+import type { ServedApp } from '../../process/served-app-contract.ts'
 import { describeApp } from '../../app/openapi/document.ts'
 
 /** An app object, the path of a file that exports an app, or an existing `ServedApp`. */

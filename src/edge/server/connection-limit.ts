@@ -15,11 +15,16 @@ import type { Socket } from 'node:net'
 import { FifoSet } from '../../std/collections/fifo-set.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { readOpenFilesLimit, reservedFiles } from '../../std/os/socket-limits.ts'
-import type { LimitedServer } from '../contract.ts'
 import { problemEvent, streamHeaders, wantsEvents } from '../routes/event-stream-format.ts'
 import { problemMediaType, problemOf } from '../routes/problem-document.ts'
 import { randomRetryMs } from '../watch/event-response.ts'
 import { lingeringClose } from './lingering-close.ts'
+
+/** The part of a Node.js server that limits and counts its connections. */
+export interface LimitedServer {
+  maxConnections: number
+  getConnections(done: (error: Error | null, count: number) => void): void
+}
 
 /** The hold grows with the number of excess connections, so callers that reconnect at once get about 250 refusals a second in all. */
 const holdMsPerConnection = 4

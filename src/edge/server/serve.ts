@@ -14,7 +14,7 @@
 import type { Socket } from 'node:net'
 import { fastify as createFastify, type FastifyBaseLogger, type FastifyInstance } from 'fastify'
 import type { GuardOptions } from '../../operate/admin/access-control.ts'
-import type { App } from '../../app/contract.ts'
+import type { App } from '../../process/app-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { StopDeadline } from '../../link/stop-deadline.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -37,7 +37,7 @@ import { type ResolvedServerOptions, resolveServerOptions, type ServerOptions } 
 import { withoutRequestLog } from './request-log.ts'
 import { adminRoutes } from '../routes/admin.ts'
 import { handleAllErrors, refuseUnknownRoutes, registerRoutes } from '../routes/routes.ts'
-import type { ServedApp } from '../contract.ts'
+import type { ServedApp } from '../../process/served-app-contract.ts'
 import { type Servable, toServedApp } from './app-adapter.ts'
 import { FastPath } from '../fast-path/fast-path.ts'
 

@@ -6,7 +6,8 @@
  *
  * The head of the response waits for the first result, so that a permanent refusal can have its HTTP status.
  */
-import type { QueryMessage, Sender } from '../../link/contract.ts'
+import type { QueryMessage } from '../../link/contract.ts'
+import type { Sender } from '../../app/identify-caller.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import { singleValue } from '../../std/net/repeated-header.ts'
 import type { Result, Watcher } from '../../watch/contract.ts'

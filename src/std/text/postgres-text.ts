@@ -12,7 +12,7 @@ import { isDate } from '../date.ts'
 import { HeadraceError } from '../errors/errors.ts'
 import { valueRefusedError } from '../errors/value-refused.ts'
 import { infiniteDate, isInfiniteDate, preciseIsoText, withMicroseconds } from '../precise-dates.ts'
-import type { SqlValue } from '../../databases/contract.ts'
+import type { SqlValue } from '../sql-values.ts'
 
 const oid = { bool: 16, bytea: 17, int8: 20, int2: 21, int4: 23, oid: 26, float4: 700, float8: 701, timestamp: 1114, timestamptz: 1184 }
 

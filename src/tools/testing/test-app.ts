@@ -5,7 +5,7 @@
 import { join } from 'node:path'
 import { cancelCommand } from '../../app/cancel-command.ts'
 import type { Command, InternalCommand } from '../../app/command.ts'
-import type { App, Outcome } from '../../app/contract.ts'
+import type { App, Outcome } from '../../process/app-contract.ts'
 import type { Definition } from '../../app/definition.ts'
 import type { Perform } from '../../app/perform.ts'
 import { partitionOfValue, routingValueOf } from '../../app/routing.ts'

@@ -166,11 +166,11 @@ async function openEngine({ url: urlFlag, prefix, schema }: LockFlags): Promise<
   const { engine, url, file } = parseEngineUrl(urlFlag, 'locks', ['redis', 'postgres', 'etcd', 'sqlite'])
   if (engine === 'etcd') return (await import('../../../components/lock/etcd/engine.ts')).etcdLocks({ url, prefix })
   if (engine === 'redis') {
-    const { redisLocks } = await loadDriver('ioredis', () => import('../../../entries/redis.ts'))
+    const { redisLocks } = await loadDriver('ioredis', () => import('../../../components/lock/redis/engine.ts'))
     return redisLocks({ url, ...(prefix === undefined ? {} : { prefix }) })
   }
   if (engine === 'postgres') {
-    const { postgresLocks } = await loadDriver('pg', () => import('../../../entries/postgres.ts'))
+    const { postgresLocks } = await loadDriver('pg', () => import('../../../components/lock/postgres/engine.ts'))
     return postgresLocks({ url, setUp: false, ...(schema === undefined ? {} : { schema }) })
   }
   await requireTables(file, ['headrace_lock'], 'locks', 'sqliteLocks({ file })')

@@ -3,7 +3,7 @@
  * the app fail later. Then moves the app's home to PostgreSQL, if that is pending (home-move.ts), and migrates the
  * app's partitions (partition-homes.ts).
  */
-import type { App } from '../../../app/contract.ts'
+import type { App } from '../../../process/app-contract.ts'
 import type { HomeOptions } from '../../../home/contract.ts'
 import { homeServerOf, isOnServer } from '../../../home/file-locations.ts'
 import { refuseVanishedHome, stampedMigration, writeStamp } from '../../../home/postgres/vanished-tables.ts'

@@ -2,7 +2,7 @@
 import { existsSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import type { App } from '../../../app/contract.ts'
+import type { App } from '../../../process/app-contract.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { openToWrite } from '../../../connections/sqlite/file.ts'
 import { claimGidOf } from '../../../databases/sql/ownership-claim-key.ts'

@@ -39,7 +39,7 @@ async function openLog(flags: SagaFlags): Promise<{ readonly log: SagaLog; close
   const { engine, url, file } = parseEngineUrl(flags.url, 'sagas', ['postgres', 'mysql', 'sqlite'])
   if (engine === 'sqlite') {
     await requireTables(file, [runTable], 'sagas', 'sqliteSagaLog({ file })')
-    const { sqliteSagaLog } = await import('../../../entries/sqlite.ts')
+    const { sqliteSagaLog } = await import('../../../components/transaction/orchestrator/logs/sqlite.ts')
     const log = sqliteSagaLog({ file })
     return { log, close: () => log.close() }
   }

@@ -1,6 +1,6 @@
 /** Finds the home of an app for a subcommand that has the app's file, but does not start the app. */
 import { resolve } from 'node:path'
-import type { App } from '../../../app/contract.ts'
+import type { App } from '../../../process/app-contract.ts'
 import type { HomeOptions } from '../../../home/contract.ts'
 import { isOnServer, otherServersOf } from '../../../home/file-locations.ts'
 import type { SpecifiedDatabases } from './database-arguments.ts'

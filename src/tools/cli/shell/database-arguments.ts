@@ -10,7 +10,7 @@ import { withMysqlPassword } from '../../../connections/mysql/url.ts'
 import { urlMistake } from '../../../std/net/url-mistakes.ts'
 import type { DatabaseHandle } from '../../../databases/contract.ts'
 import type { DecisionLog, ParticipantHandle } from '../../../databases/participant-contract.ts'
-import type { App } from '../../../app/contract.ts'
+import type { App } from '../../../process/app-contract.ts'
 import { appOf, importFile } from '../../../process/app-file.ts'
 import type { EtcdDecisions } from '../../../components/transaction/etcd/decisions.ts'
 import { engineOf } from '../../../components/engines/engine-url.ts'
@@ -181,8 +181,8 @@ async function createHandle(name: string, url: string, otherOptions: object): Pr
       'It must begin with postgres:// or mysql:// (mariadb:// is the same).',
     )
   const options = { url: engine === 'mysql' ? withMysqlPassword(url) : url, ...otherOptions }
-  if (engine === 'mysql') return (await loadDriver('mysql2', () => import('../../../entries/mysql.ts'))).mysql(name, options)
-  return (await loadDriver('pg', () => import('../../../entries/postgres.ts'))).postgres(name, options)
+  if (engine === 'mysql') return (await loadDriver('mysql2', () => import('../../../databases/mysql/database.ts'))).mysql(name, options)
+  return (await loadDriver('pg', () => import('../../../databases/postgres/database.ts'))).postgres(name, options)
 }
 
 function isHandle(value: unknown): value is DatabaseHandle {

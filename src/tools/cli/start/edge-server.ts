@@ -1,6 +1,6 @@
 /** The HTTP server of `headrace start`. It runs in the main process or, if the node has several edges, in each edge process. */
 import type { FastifyBaseLogger } from 'fastify'
-import type { ServedApp } from '../../../edge/contract.ts'
+import type { ServedApp } from '../../../process/served-app-contract.ts'
 import { edgeTable, serverTable } from '../../../edge/options.ts'
 import { type RunningServer, type ServeOptions, serveWith } from '../../../edge/server/serve.ts'
 import { pickLimits } from '../shell/flags.ts'

@@ -6,7 +6,7 @@
  * running. For a home in a file, the subcommand acquires home in the same way as a starting node. In PostgreSQL, an
  * owner may still wake up or start meanwhile. The primary key of the decision then lets only the first decision stand.
  */
-import type { App } from '../../../app/contract.ts'
+import type { App } from '../../../process/app-contract.ts'
 import type { DecisionLog, Participant, ParticipantHandle } from '../../../databases/participant-contract.ts'
 import { defaultHomeName, type HomeOptions } from '../../../home/contract.ts'
 import { homeFileOf, homeServerOf, otherServersOf, serverNamesOf } from '../../../home/file-locations.ts'

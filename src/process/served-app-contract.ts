@@ -34,9 +34,3 @@ export interface ServedApp {
   /** Registers the function that collects this process's metrics, so that they are included in the node's metrics. */
   counts(collectMetrics: () => Promise<string>): void
 }
-
-/** The part of a Node.js server that limits and counts its connections. */
-export interface LimitedServer {
-  maxConnections: number
-  getConnections(done: (error: Error | null, count: number) => void): void
-}

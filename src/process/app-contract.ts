@@ -1,13 +1,13 @@
 /** The public types of an app object, which runs an app in the user's own process. */
-import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/app/contract.ts'
+import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/process/app-contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
 import type { FollowUpList, FollowUpRef, FollowUpView } from '../link/follow-up-contract.ts'
 import type { LogEngine } from '../components/log/contract.ts'
 import type { QueueEngine } from '../components/queue/contract.ts'
-import type { AnyCommand, Command } from './command.ts'
-import type { Definition } from './definition.ts'
-import type { AnyQuery, Query } from './query.ts'
+import type { AnyCommand, Command } from '../app/command.ts'
+import type { Definition } from '../app/definition.ts'
+import type { AnyQuery, Query } from '../app/query.ts'
 
 export type Outcome<Result = unknown, Code extends string = string> =
   | { readonly id: string; readonly command: string; readonly status: 'committed'; readonly position: number; readonly result: Result }

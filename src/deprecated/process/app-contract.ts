@@ -5,7 +5,7 @@ import type { AnyQuery } from '../../app/query.ts'
 import type { CacheStats } from '../../components/cache/stats.ts'
 import type { HomeCounts } from '../../home/contract.ts'
 import type { OutcomeState as LinkOutcomeState, OwnerStatus, Settled } from '../../link/contract.ts'
-import type { OldLimits } from './options.ts'
+import type { OldLimits } from '../app/options.ts'
 
 /** @deprecated Use `HomeCounts`. */
 export interface LedgerCounts extends HomeCounts {
