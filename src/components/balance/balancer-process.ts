@@ -12,25 +12,21 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 
-/** The timeout for a configuration check, in milliseconds. */
 const checkTimeoutMs = 30_000
 /** The output limit is large because `nginx -T` prints the whole configuration. */
 const checkOutputBytesMax = 64 * 1024 * 1024
-/** The maximum time for a newly started balancer to accept requests. */
 const startTimeoutMs = 15_000
-/** The interval between readiness checks while the balancer starts. */
 const startPollMs = 20
-/** The maximum time for a stopping balancer to finish its requests in flight. After this time, the balancer is killed. */
+/** After this time, a stopping balancer is killed. */
 const stopTimeoutMs = 30_000
-/** The maximum wait for the remaining output of a balancer that has exited, in milliseconds. */
 const outputMsMax = 1_000
-/** The number of characters that are kept from the end of the balancer's output, to explain why it exited. */
+/** The end of the balancer's output is kept to explain why it exited. */
 const outputLengthMax = 4_000
 
-/** The usual directories of server executables. They are searched too, because a user's PATH may not include them. */
+/** These folders are searched too, because a user's PATH may not include them. */
 const serverFolders = ['/usr/local/sbin', '/usr/sbin', '/sbin', '/opt/homebrew/bin']
 
-/** Returns the full path of an executable. Throws 'balancer-missing' if the executable is not found. */
+/** Throws 'balancer-missing' if the executable is not found. */
 export function findProgram(name: string): string {
   for (const folder of [...(process.env['PATH'] ?? '').split(delimiter), ...serverFolders]) {
     if (folder === '') continue
@@ -39,16 +35,13 @@ export function findProgram(name: string): string {
       accessSync(path, constants.X_OK)
       return path
     } catch {
-      // The executable is not in this directory, so continue with the next directory.
+      // Try the next directory.
     }
   }
   throw new HeadraceError('balancer-missing', `${name} is not installed here. On Debian and Ubuntu: apt-get install ${name}`)
 }
 
-/**
- * Runs a program until it exits, and returns its standard output. If the exit code is not 0, throws 'balancer-refused'
- * with the program's output.
- */
+/** Returns the program's standard output. If the exit code is not 0, throws 'balancer-refused' with that output. */
 export function runProgram(program: string, args: readonly string[], what: string): Promise<string> {
   return new Promise((resolve, reject) => {
     execFile(program, args, { timeout: checkTimeoutMs, maxBuffer: checkOutputBytesMax }, (error, stdout, stderr) => {
@@ -116,15 +109,11 @@ export class BalancerProcess {
     this.#hasExited = true
   }
 
-  /** Sends a signal to the balancer, for example to make it reload its configuration. */
   signal(signal: NodeJS.Signals): void {
     this.#child.kill(signal)
   }
 
-  /**
-   * Resolves as soon as `isReady` returns true. Throws 'balancer-refused' if the balancer exits first, or does not
-   * become ready in time.
-   */
+  /** Throws 'balancer-refused' if the balancer exits first, or does not become ready in time. */
   async waitUntilReady(isReady: () => Promise<boolean> | boolean): Promise<void> {
     const endAt = performance.now() + startTimeoutMs
     while (!(await isReady())) {
@@ -138,10 +127,7 @@ export class BalancerProcess {
     }
   }
 
-  /**
-   * Stops the balancer and waits for it to exit. `signal` is the signal that makes this balancer finish its requests in
-   * flight and then exit.
-   */
+  /** `signal` must make this balancer finish its requests in flight and then exit. */
   stop(signal: NodeJS.Signals): Promise<void> {
     return this.#lifetime.close(async () => {
       this.#child.kill(signal)
@@ -160,8 +146,7 @@ export function removeOnExit(file: string): () => void {
     stdio: ['pipe', 'ignore', 'ignore'],
     detached: true,
   })
-  // Ignore errors of the watchdog process. It only has to delete the file if this process dies, because the caller deletes the
-  // file itself during normal operation.
+  // The watchdog's errors are ignored, because the caller deletes the file itself during normal operation.
   watcher.on('error', () => {})
   watcher.stdin?.on('error', () => {})
   return () => watcher.stdin?.end('\n')

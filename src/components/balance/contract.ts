@@ -1,6 +1,5 @@
 /** The interface between the shared balancing logic and a specific balancer, such as HAProxy or nginx. */
 
-/** The information that a balancer needs about a node: its address, and whether it may receive new requests. */
 export interface Target {
   /** The node's IP address. */
   readonly host: string
@@ -16,31 +15,25 @@ export interface Target {
   readonly weight: number
 }
 
-/** How the balancer selects a node for a request: by the fewest active connections, in turn, or by the hash of a request header. */
+/** `hash:NAME` selects the node by the hash of a request header. */
 export type Algorithm = 'least-connections' | 'round-robin' | `hash:${string}`
 
-/** The settings from which a balancer's configuration is generated. */
 export interface BalancerSettings {
   /** The name of the HAProxy backend or of the nginx upstream. */
   readonly name: string
   readonly algorithm: Algorithm
-  /** The maximum size of the request headers that the nodes accept, in bytes. */
+  /** The maximum size of the request headers that the nodes accept. */
   readonly headerBytesMax: number
 }
 
-/**
- * Returns a buffer size, in bytes, that fits the headers of any request that the nodes accept. The size includes a
- * margin, because the nodes' limit counts neither the separators nor the balancer's overhead per header.
- */
+/** Includes a margin, because the nodes' limit counts neither the separators nor the balancer's overhead per header. */
 export const headerBufferBytes = ({ headerBytesMax }: BalancerSettings): number => Math.ceil(headerBytesMax / 1024 + 16) * 1024
 
-/** The host and port on which a server listens. */
 export interface Endpoint {
   readonly host: string
   readonly port: number
 }
 
-/** A running load balancer. */
 export interface Balancer {
   /**
    * Makes the balancer send requests to exactly these nodes. The call is cheap if nothing has changed. Throws

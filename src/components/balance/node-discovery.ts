@@ -19,10 +19,8 @@ import { formatAddress } from '../../std/net/address.ts'
 import type { Endpoint } from './contract.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 
-/** The timeout of a request for the node list, in milliseconds. */
 const responseTimeoutMs = 1_000
 
-/** A node that the balancer can reach. */
 export interface ListedNode extends Endpoint {
   readonly name: string
   readonly url: string
@@ -34,9 +32,9 @@ export interface ListedNode extends Endpoint {
 export interface Listing {
   /** The nodes that the balancer can use. The `host` of each node is an IP address. */
   readonly nodes: readonly ListedNode[]
-  /** An error that explains why some nodes were left out, or why the list is empty. Null if there is no problem. */
+  /** Explains why some nodes were left out, or why the list is empty. */
   readonly problem: HeadraceError | null
-  /** The request header size limit of the node that returned the list of nodes. Nodes of earlier versions do not report this limit. */
+  /** The source's limit. Nodes of earlier versions do not report it. */
   readonly headerBytesMax: number | undefined
 }
 
@@ -45,7 +43,7 @@ type Urls = Pick<NodeStatus, 'operationsUrl' | 'ownServer'> & { readonly url: st
 /** The fields of the response to `GET /admin/nodes` that this file uses. */
 interface NodesDocument {
   readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'ownServer' | 'state'>[]
-  /** The route prefix of the plugin. It is reported only by a node that runs inside a user's server. */
+  /** Reported only by a node that runs inside a user's server. */
   readonly pluginPrefix?: string
   readonly headerBytesMax?: unknown
 }
@@ -53,14 +51,9 @@ interface NodesDocument {
 export class NodeDiscovery {
   readonly #seedUrls: readonly string[]
   readonly #token: string | undefined
-  /**
-   * The URLs from the previous node list, by node name. They are needed after a node's process restarts, because the
-   * node reports its URLs only after a short delay.
-   */
+  /** The URLs from the previous list. A restarted node reports its URLs only after a short delay. */
   #urlsByName: ReadonlyMap<string, Urls> = new Map()
-  /** The URLs of the nodes in the most recently fetched node list. Each of them can be queried for a new list. */
   #discoveredUrls: readonly string[] = []
-  /** The URL of the node that returned the most recent list of nodes. */
   #source: string | null = null
   /** The last resolved IP address of each host name, for use while DNS is unavailable. */
   readonly #addresses = new Map<string, string>()
@@ -70,7 +63,7 @@ export class NodeDiscovery {
     this.#token = token
   }
 
-  /** Returns the current nodes. Throws 'nodes-unreachable' if no node responds, or 'admin-refused' if the nodes deny access to the list. */
+  /** Throws 'nodes-unreachable' if no node responds, or 'admin-refused' if the nodes deny access to the list. */
   async list(): Promise<Listing> {
     const { nodes: all, pluginPrefix, headerBytesMax } = await this.#fetchList()
     const routes = pluginPrefix === undefined ? null : new URL(`http://host${pluginPrefix}`).pathname
@@ -93,11 +86,8 @@ export class NodeDiscovery {
   }
 
   /**
-   * Returns a listed node with its resolved addresses, or the reason why a balancer cannot use it.
-   *
-   * Every listed node must serve its routes in the same way as the source, which is the node that supplied the list.
-   * `routes` is the URL path at which the source mounts Headrace's server plugin, or null if the source runs Headrace's
-   * own server.
+   * Returns a listed node with its resolved addresses, or the reason why a balancer cannot use it. `routes` is the path
+   * at which the source mounts the plugin, or null if the source runs Headrace's own server.
    */
   async #locate(
     { name, state, url, operationsUrl, ownServer }: NodesDocument['nodes'][number] & Urls,
@@ -120,12 +110,12 @@ export class NodeDiscovery {
   }
 
   /**
-   * Resolves the host name of a URL to an IP address. Balancers are given IP addresses, because they would resolve a
-   * name only once, and would refuse a name that does not resolve.
+   * Balancers are given IP addresses, because they would resolve a name only once, and would refuse a name that does
+   * not resolve.
    */
   async #resolveEndpoint(url: string): Promise<Endpoint | null> {
     const { hostname, port } = new URL(url)
-    // Only a standalone node reports the host 0.0.0.0, so such a URL must belong to the node that returned the list of nodes.
+    // Only a standalone node reports the host 0.0.0.0, so such a URL must belong to the source.
     const effectiveHostname = hostname === '0.0.0.0' ? new URL(this.#source ?? url).hostname : hostname
     const bareHostname = effectiveHostname.replace(/^\[|\]$/g, '')
     const addresses = await lookup(bareHostname, { all: true }).catch(() => [])
@@ -146,14 +136,13 @@ export class NodeDiscovery {
     const requests = known.map(async (url) => [url, await this.#fetchListFrom(url)] as const)
     const usable = requests.map(async (each) => (reportsAllGone((await each)[1]) ? Promise.reject(new Error('all seem gone')) : each))
     try {
-      // Use the first usable response. Later responses must not change `#source`, the node that the list of nodes came from,
-      // because the list is interpreted with that node's address.
+      // Later responses must not change `#source`, because the list is interpreted with the source's address.
       const [source, document] = await Promise.any(usable).catch(() => Promise.any(requests))
       this.#source = source
       return document
     } catch (error) {
       const { errors } = error as AggregateError
-      // Prefer the error of a node that refused the request, because it is more informative than the error of an unreachable node.
+      // A refusal is more informative than the error of an unreachable node.
       throw errors.find((each) => HeadraceError.is(each) && each.code !== 'nodes-unreachable') ?? errors[0]
     }
   }
@@ -203,7 +192,6 @@ const reportsAllGone = ({ nodes }: NodesDocument): boolean => nodes.length > 0 &
 
 const isUrl = (text: unknown): boolean => typeof text === 'string' && URL.canParse(text)
 
-/** Returns true if the IP address belongs to this machine. */
 function isLocalAddress(host: string): boolean {
   return isLoopback(host) || Object.values(networkInterfaces()).some((own) => own?.some(({ address }) => address === host))
 }

@@ -9,7 +9,6 @@ import type { Target } from './contract.ts'
 
 /** After this time, a probe counts as failed. It keeps running, because aborting it would close its connection. */
 const responseTimeoutMs = 1_000
-/** The time after which a silent connection is closed. */
 const silentMsMax = 10_000
 /** The number of consecutive failed probes after which a node receives no more requests. */
 const failuresMax = 2
@@ -18,7 +17,6 @@ export class ReadinessProbe {
   /** Idle connections do not keep the process alive, and close by their timeout. */
   readonly #agent = new Agent({ keepAlive: true, timeout: silentMsMax })
   readonly #inFlight = new Map<string, Promise<boolean>>()
-  /** The number of consecutive failed probes, by node address. */
   #failures = new Map<string, number>()
 
   /**

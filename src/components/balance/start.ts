@@ -15,12 +15,8 @@ import { freePort } from '../../std/net/free-port.ts'
 import type { Algorithm, Balancer, Endpoint, BalancerSettings, Target } from './contract.ts'
 import { type ListedNode, type Listing, NodeDiscovery } from './node-discovery.ts'
 
-/** The interval between polls of the node list, in milliseconds. */
 const pollMs = 500
-/**
- * The range of the balancer's request header limit, in bytes. The minimum is a node's default limit, and the maximum is
- * the highest limit that can be configured on a node.
- */
+/** The minimum is a node's default limit, and the maximum is the highest limit that a node allows. */
 const headerBytesRange = { min: 16 * 1024, max: 1024 * 1024 }
 
 export interface BalanceOptions {
@@ -84,9 +80,8 @@ export async function startBalancer(options: BalanceOptions): Promise<RunningBal
 }
 
 /**
- * Returns a configuration for users who start the balancer themselves. The configuration contains the current nodes. If
- * the option `running` names an HAProxy runtime socket or an nginx include file, the balancer is configured to receive
- * changes to the node list through that socket or file.
+ * Returns a configuration with the current nodes, for users who start the balancer themselves. With the option
+ * `running`, the balancer is configured to receive changes through that socket or file.
  */
 export async function configurationOf(options: BalanceOptions, endpoint: Endpoint): Promise<string> {
   const { program, running, nodes, adminToken, weights } = options
@@ -136,10 +131,7 @@ async function openBalancer(
   )
 }
 
-/**
- * Passes the initial nodes to a balancer that is already running. If the balancer does not accept them immediately, the
- * error is thrown so that the operator sees the reason.
- */
+/** If the running balancer does not accept the nodes immediately, the error is thrown so that the operator sees the reason. */
 async function initializeAdopted(balancer: Balancer, targets: readonly Target[]): Promise<Balancer> {
   try {
     await balancer.setTargets(targets)
@@ -150,7 +142,6 @@ async function initializeAdopted(balancer: Balancer, targets: readonly Target[])
   }
 }
 
-/** Returns a function that performs one poll: it fetches the node list and passes the list to the balancer. */
 function createPoll(
   balancer: Balancer,
   nodes: NodeDiscovery,
@@ -187,10 +178,7 @@ function createPoll(
 
 const describeNodes = (nodes: readonly ListedNode[]): string => nodes.map(({ name, url, state }) => `${name} ${url} ${state}`).join('\n')
 
-/**
- * Converts the nodes to one balancer target per address. A node that restarted on the same address is listed twice for
- * a while. Its target accepts requests if either entry does.
- */
+/** A node that restarted on the same address is listed twice for a while. Its target accepts requests if either entry does. */
 function targetsOf(nodes: readonly ListedNode[], weights: BalanceOptions['weights'] = {}): Target[] {
   // If no node is ready, send requests to the nodes that are listed as 'gone', because they may still be running. Nodes that have
   // lost their database all seem gone, but they keep requests waiting until the database is back.

@@ -10,10 +10,10 @@ import { errorTable } from '../../std/errors/error-table.ts'
 
 /** How long a watcher waits after the balancer has refused it. */
 const retryMs = 3_000
-/** The limit on open files that is assumed if the system has no limit, or a higher limit. */
+/** This limit is assumed if the system has no limit, or a higher limit. */
 const openFilesMax = 524_288
 
-/** Returns the name of the watchers' backend or upstream. `--name` allows no hyphen, so no other app has this name. */
+/** `--name` allows no hyphen, so no other app has this name. */
 export const watchersName = (name: string): string => `${name}-watchers`
 
 let inheritedLimit: number | undefined

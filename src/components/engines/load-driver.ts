@@ -1,7 +1,7 @@
 /** Loads drivers whose client library is an optional peer dependency. */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** Loads a driver whose client library the user must install. Throws 'engine-refused' if the library is missing. */
+/** Throws 'engine-refused' if the library is missing. */
 export async function loadDriver<Driver>(library: string, load: () => Promise<Driver>): Promise<Driver> {
   try {
     return await load()

@@ -18,8 +18,6 @@ export interface QueueUrlOptions {
 }
 
 /**
- * Returns the queue engine that a URL specifies. The engine's client library is loaded on demand.
- *
  * Throws `EngineUrlError` if the engine does not support queues, 'engine-refused' if the client library is not
  * installed, and 'option-invalid' if the URL is malformed. No error contains a password.
  */

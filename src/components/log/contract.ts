@@ -38,15 +38,9 @@ export interface LogEngine {
   readonly capabilities: LogCapabilities
   /** Returns the topics from which the app's commands are read. This call does not contact a server. */
   commandTopics(app: string): readonly string[]
-  /**
-   * Opens a `LogReader`, which reads commands from the log. Rejects if the log does not respond, or if a topic is
-   * missing or unsuitable. The caller is responsible for retrying.
-   */
+  /** Rejects if the log does not respond, or if a topic is missing or unsuitable. The caller is responsible for retrying. */
   reader(options: ReaderOptions): Promise<LogReader>
-  /**
-   * Opens a writer. Rejects if the log does not respond, or if the topic is missing or unsuitable. The caller is
-   * responsible for retrying.
-   */
+  /** Rejects if the log does not respond, or if the topic is missing or unsuitable. The caller is responsible for retrying. */
   writer(options: WriterOptions): Promise<LogWriter>
   /** Closes all connections. Calls that are in flight fail with 'queue-closed'. */
   close(): Promise<void>
@@ -65,8 +59,8 @@ export interface LogReader {
    * Returns the next entries of the log, or an empty array if none arrive within a short wait. Calls must not overlap.
    * Never rejects: failures are reported in `trouble`.
    *
-   * No further entries are fetched from the lanes (partitions) in `paused`. A log that uses acknowledgements instead of
-   * stored read positions delivers no further entries from those lanes anyway.
+   * No further entries are fetched from the lanes in `paused`. A log without positions delivers no further entries from
+   * those lanes anyway.
    */
   read(paused?: ReadonlySet<string>): Promise<LogEntry[]>
   /**
@@ -86,22 +80,18 @@ export interface LogReader {
    * if no message can be redelivered any more, and null while this is unknown.
    */
   readonly settledAt: number | null
-  /** Stops reading from the log. A pending `read` returns immediately, and acknowledgements in flight get a short time to complete. */
+  /** A pending `read` returns immediately, and acknowledgements in flight get a short time to complete. */
   close(): Promise<void>
 }
 
 export interface LogEntry {
-  /** The Kafka partition or RocketMQ queue within which this entry is ordered. */
   readonly lane: string
   /**
-   * The position from which reading the log resumes after this log entry, in an engine-specific format. A log without
-   * the `positions` capability may use it to detect skipped messages. Home does not store the position ''.
+   * The position from which reading resumes after this entry, in the engine's format. A log without the `positions`
+   * capability may use it to detect skipped messages. Home does not store the position ''.
    */
   readonly position: string
-  /**
-   * The message that was read from the log. Null if this log entry only advances the read position, for example at the
-   * start of a partition or past an aborted transaction.
-   */
+  /** Null if the entry only advances the position, for example at the start of a lane or past an aborted transaction. */
   readonly message: LogMessage | null
 }
 
@@ -141,8 +131,8 @@ export interface WriterOptions {
 
 export interface LogWriter {
   /**
-   * The receipt that lists the last page of events that an earlier writer published to this topic. Null if there is no
-   * such page, or if the log lacks the `receipts` capability.
+   * The receipt of the last page that an earlier writer published to this topic. Null if there is no such page, or if
+   * the log lacks the `receipts` capability.
    */
   readonly receipt: string | null
   /** The size limit of the next page, if the writer has one. A page with a single event may be larger. */
@@ -176,7 +166,6 @@ export interface LogEvent {
 
 export const isLog = (engine: unknown): engine is LogEngine => fieldOf(engine, 'kind') === 'log'
 
-/** Returns the default topic for an app's commands, which is used if no topic is configured. */
 export const commandTopic = (app: string): string => `${app}.commands`
 
 /**

@@ -1,13 +1,10 @@
 /** Converts acknowledgements to ranges of message positions, for the queue engines that run on SQL databases. */
 import type { MessagePosition } from './contract.ts'
 
-/** The first and the last message position of a range, both inclusive. */
+/** Both positions are inclusive. */
 export type Range = [first: number, last: number]
 
-/**
- * Groups the acknowledged messages by partition, and merges consecutive positions into ranges. Most positions are
- * consecutive, and each range needs only one index scan.
- */
+/** Returns the ranges by partition. Most positions are consecutive, and each range needs only one index scan. */
 export function rangesOf(done: readonly MessagePosition[] | number, partition: number): ReadonlyMap<number, readonly Range[]> {
   if (typeof done === 'number') return new Map([[partition, [[1, done]]]])
   const byPartition = new Map<number, Range[]>()

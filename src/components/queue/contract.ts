@@ -3,7 +3,8 @@
  *
  * A *topic* is a set of partitions. A message with a key goes to the *ordered* partition for that key (`partition.ts`),
  * and is handled in order. Messages without a key go to the *shared* partition, which has no order. Each *group* of
- * consumers receives every message that is appended after the group was declared.
+ * consumers receives every message that is appended after the group was declared. On a topic with `reusesIds`, each
+ * publication of an id is a separate *job*.
  *
  * Every engine must guarantee:
  *
@@ -57,10 +58,9 @@ export type Priority = 'high' | 'normal' | 'low'
 
 /** The partition numbers for messages without a key, one for each priority. */
 export const sharedPartitions: Readonly<Record<Priority, number>> = Object.freeze({ normal: -1, high: -2, low: -3 })
-/** The partition number that is used to lease messages without a key. Such a lease covers the partitions of all three priorities. */
+/** A lease on this partition covers the partitions of all three priorities. */
 export const sharedPartition = sharedPartitions.normal
 
-/** Returns a human-readable name for a partition number. */
 export function partitionName(partition: number): string {
   if (partition >= 0) return String(partition)
   if (partition === sharedPartition) return 'shared'
@@ -143,10 +143,7 @@ export interface TopicOptions {
    * this limit, `append` returns 'full'. Declaring the topic again updates the limit.
    */
   readonly messagesMax: number
-  /**
-   * True if each published message is a separate job, so that its id can be reused (`reused-message-ids.ts`). If omitted, an
-   * existing topic keeps its stored setting, and a new topic gets false.
-   */
+  /** See `reused-message-ids.ts`. If omitted, an existing topic keeps its setting, and a new topic gets false. */
   readonly reusesIds?: boolean | undefined
 }
 
@@ -157,16 +154,12 @@ export interface LeaseOptions {
   readonly ttlMs: number
 }
 
-/** The partition and position of a message, which are all that is needed to acknowledge it. */
+/** All that is needed to acknowledge a message. */
 export type MessagePosition = Pick<QueueMessage, 'partition' | 'position'>
 
 export interface TakeOptions {
-  /** The maximum number of messages in the returned batch. */
   readonly messagesMax: number
-  /**
-   * The maximum total size of the message bodies that one fetch returns, in bytes. The first message is always
-   * returned, even if it is larger.
-   */
+  /** The limit for the bodies of one fetch. The first message is always returned, even if it is larger. */
   readonly bytesMax: number
   /** How long to wait for the first message before returning an empty batch. With 0, the call does not wait. */
   readonly waitMs: number
@@ -179,14 +172,10 @@ export interface DeathReason {
   readonly code: string
   /** A human-readable explanation of at most `reasonCharactersMax` characters. */
   readonly message: string
-  /** The number of attempts that were made to handle the message. */
   readonly attempts: number
 }
 
-/**
- * The right to consume one partition for one group. The shared partition holds the messages without a key. A lease on
- * that partition is not exclusive, and receives only some of its messages.
- */
+/** The right to consume one partition for one group. A lease on the shared partition is not exclusive. */
 export interface QueueLease {
   readonly group: string
   readonly partition: number
@@ -199,8 +188,8 @@ export interface QueueLease {
   readonly lost: AbortSignal
   /**
    * The position of the last overdue message, or 0 if no message is overdue. Messages up to this position have too
-   * little time left to start a handler, and must be returned to the engine. Applies only to the shared partition (for
-   * messages without a key), on engines that limit how long a consumer may hold a message.
+   * little time left to start a handler, and must be returned to the engine. Applies only to the shared partition, on
+   * engines that limit how long a consumer may hold a message.
    */
   readonly overdue?: number
   /**
@@ -220,8 +209,8 @@ export interface QueueLease {
    */
   record(tried: readonly Tried[]): Promise<boolean>
   /**
-   * Returns a message of the shared partition (a message without a key) to the engine, together with its attempt
-   * counts. Any free consumer can receive the message after `delayMs`.
+   * Returns a message of the shared partition to the engine, together with its attempt counts. Any free consumer can
+   * receive the message after `delayMs`.
    */
   putBack(message: QueueMessage, tries: Tries, delayMs: number): Promise<void>
   /**
@@ -235,7 +224,6 @@ export interface QueueLease {
   release(): Promise<void>
 }
 
-/** A dead letter of a consumer group. */
 export interface DeadMessage {
   /** The id of the dead letter, which can be passed to `redrive` and `drop`. */
   readonly letter: string
@@ -247,10 +235,7 @@ export interface DeadMessage {
 
 export interface DeadLetterQuery {
   readonly group: string
-  /**
-   * Lists only the dead letters after the dead letter with this id. The list is ordered by the time at which the
-   * messages became dead letters.
-   */
+  /** Lists only the dead letters after the one with this id, in the order in which they became dead letters. */
   readonly after?: string
   readonly limit: number
 }
@@ -296,16 +281,14 @@ export interface PartitionCounts {
   readonly leases: number
 }
 
-/** The queue depth and message age of a topic for one consumer group. */
 export interface GroupCounts {
   readonly topic: string
   readonly group: string
   readonly paused: boolean
-  /** The counts of each partition, in the order of `allPartitions`. The partitions for messages without a key come last. */
+  /** In the order of `allPartitions`, so the shared partitions come last. */
   readonly partitions: readonly PartitionCounts[]
 }
 
-/** The number of consumers in a group, and the partitions of the topic that they have not leased. */
 export interface Sharing {
   readonly consumers: number
   /** The ordered partitions that have no active lease. */
@@ -315,12 +298,9 @@ export interface Sharing {
 export interface QueueTopic {
   readonly name: string
   readonly partitions: number
-  /**
-   * True if the topic was created in the engine's first storage format. Such a topic still uses the old hash function
-   * to assign keys to partitions (`partition.ts`).
-   */
+  /** True if the topic has the engine's first storage format, and so uses the old hash of keys (`partition.ts`). */
   readonly isFirstFormat?: boolean
-  /** True if the topic allows message ids to be reused. This is the setting that was stored when the topic was opened. */
+  /** The setting that was stored when the topic was opened. */
   readonly reusesIds?: boolean
   /**
    * Stores messages durably in the given order, and returns one result per message in the same order. If the engine
@@ -343,17 +323,11 @@ export interface QueueTopic {
   /** Acquires a lease on a partition. Returns null while another consumer holds the partition. */
   lease(options: LeaseOptions): Promise<QueueLease | null>
   groups(): Promise<string[]>
-  /**
-   * Returns the number of consumers in the group, which is the number of active leases on the shared partition (the
-   * messages without a key).
-   */
+  /** Returns the number of active leases on the shared partition, which is the number of consumers in the group. */
   consumers(group: string): Promise<number>
-  /**
-   * Returns the number of consumers in the group, and the partitions that no consumer has leased. An engine implements
-   * this optional method only if it can combine concurrent calls of the method into a single database query.
-   */
+  /** An engine has this method only if it can combine concurrent calls into a single database query. */
   sharing?(group: string): Promise<Sharing>
-  /** Returns the queue depth and message age of every partition for the group, in the order of `allPartitions`. */
+  /** Returns the counts of every partition, in the order of `allPartitions`. */
   counts(group: string): Promise<PartitionCounts[]>
   /**
    * Returns the next messages of a partition without consuming them. Rejects with 'queue-unsupported' if messages may
@@ -389,7 +363,6 @@ export interface QueueTopic {
    * engine without time-based retention (RabbitMQ) retains the newest statuses of each topic instead. The status
    * becomes durable before any later acknowledgement does.
    *
-   * On a topic that allows message ids to be reused, each published message is called a job, and `job` identifies it.
    * If `job` is given, a handler that is still running after its message has left the queue cannot overwrite a newer
    * status. Pass '' for a message that is not a job.
    */
@@ -402,15 +375,14 @@ export interface QueueTopic {
   /** Returns the stored status of a message, or null if no status is stored. */
   status(group: string, id: string, job?: string): Promise<string | null>
   /**
-   * Returns the stored status of a message, and whether the message is still queued. If a topic reuses ids, each
-   * publication of an id is a separate *job*. The result describes the given job if the engine distinguishes jobs, and
-   * otherwise the newest job with this id. If an engine lacks this method, a message is assumed to be queued until it
-   * has a final status.
+   * Returns the stored status of a message, and whether the message is still queued. The result describes the given job
+   * if the engine distinguishes jobs, and otherwise the newest job with this id. If an engine lacks this method, a
+   * message is assumed to be queued until it has a final status.
    */
   standing?(group: string, id: string, job?: string): Promise<Standing>
   /**
    * Resolves when the local copy of the message statuses contains everything that was stored before this call. An
-   * engine has this method only if its `standing` method, which looks up a message's state, reads from such a copy.
+   * engine has this method only if `standing` reads from such a copy.
    */
   catchUpStatuses?(): Promise<void>
   /** Calls `wake` whenever the result of `status` may have changed. Returns a function that stops watching. */
@@ -467,20 +439,17 @@ export interface QueueEngine {
   close(): Promise<void>
 }
 
-/** The consumer group that is used if no group is specified. */
 export const defaultGroup = 'default'
 
-/** The maximum length of a message key, in bytes of UTF-8. */
 export const messageKeyBytesMax = 512
 /** The maximum length of a message id, which consists of visible ASCII characters. */
 export const messageIdCharactersMax = 128
 /** The highest size limit that a user may configure for one message body, in bytes. */
 export const messageBytesLimit = 16 * 1024 ** 2
-/** The maximum total size of a message's header names and values, in bytes. */
 export const headerBytesMax = 16 * 1024
 export const reasonCharactersMax = 1_000
 export const partitionsLimit = 1_024
-/** The highest value that a user may configure for `messagesMax`, the message limit of a partition. */
+/** The highest value that a user may configure for `messagesMax`. */
 export const messagesMaxLimit = 1_000_000_000
 const groupsLimit = 64
 export const leaseTtlMsMin = 100
@@ -489,8 +458,8 @@ export const leaseTtlMsMax = 3_600_000
 const topicPattern = /^[a-z][a-z0-9]*(?:[._-][a-z0-9]+)*$/
 
 /**
- * Validates the name of a topic, group or schedule. A name has up to 64 characters: lower-case letters and digits, with
- * dots, dashes or underscores between them. Throws 'topic-invalid'.
+ * A name has up to 64 characters: lower-case letters and digits, with dots, dashes or underscores between them. Throws
+ * 'topic-invalid'.
  */
 export function checkQueueName(what: 'topic' | 'group' | 'schedule', name: unknown): asserts name is string {
   if (typeof name === 'string' && name.length <= 64 && topicPattern.test(name)) return
@@ -500,7 +469,7 @@ export function checkQueueName(what: 'topic' | 'group' | 'schedule', name: unkno
   )
 }
 
-/** Validates a topic declaration in the same way for every engine. Throws 'topic-invalid' or 'option-invalid'. */
+/** Throws 'topic-invalid' or 'option-invalid', in the same way for every engine. */
 export function checkTopic({ name, partitions, groups, messagesMax, reusesIds = false }: TopicOptions): void {
   checkQueueName('topic', name)
   if (typeof reusesIds !== 'boolean') throw new HeadraceError('option-invalid', `reusesIds of topic '${name}' must be true or false.`)
@@ -514,7 +483,7 @@ export function checkTopic({ name, partitions, groups, messagesMax, reusesIds = 
 /** Returns true if an append was refused because one of its messages is too large or invalid. */
 export const isMessageSpecific = ({ code }: HeadraceError): boolean => code === 'message-too-large' || code === 'message-invalid'
 
-/** Returns true if an append was refused because of this particular message. The other messages can then be appended without it. */
+/** Returns true if this message caused an append to be refused. The others can then be appended without it. */
 export const isCausedBy = ({ id }: Pick<NewMessage, 'id'>, error: HeadraceError): boolean =>
   isMessageSpecific(error) && error.details?.['id'] === id
 
@@ -537,7 +506,6 @@ export const partitionsDiffer = (name: string, existing: number, requested: numb
     { details: { topic: name, partitions: existing } },
   )
 
-/** The time that a publisher should wait before it retries after 'queue-full', in milliseconds. */
 export const fullRetryAfterMs = 1_000
 
 export const topicFull = (topic: string): HeadraceError =>

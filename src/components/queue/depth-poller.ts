@@ -5,14 +5,14 @@
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { GroupCounts } from './contract.ts'
 
-/** The maximum number of topics that are queried concurrently, so that monitoring does not use up all connections to the engine. */
+/** Monitoring must not use up all connections to the engine. */
 const concurrencyMax = 4
 
 export class DepthPoller {
   readonly #polls = new Map<string, Promise<readonly GroupCounts[]>>()
   readonly #semaphore = new Semaphore(concurrencyMax)
 
-  /** Queries the counts of a topic. Scrapes that arrive while a query for that topic is still pending share its result. */
+  /** Scrapes that arrive while a query for the topic is still pending share its result. */
   poll(topic: string, count: () => Promise<readonly GroupCounts[]>): Promise<readonly GroupCounts[]> {
     const pending = this.#polls.get(topic) ?? this.#semaphore.use(count).finally(() => this.#polls.delete(topic))
     this.#polls.set(topic, pending)

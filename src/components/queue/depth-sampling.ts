@@ -1,25 +1,23 @@
 /** Samples the depth of queues, and computes the rates of incoming and outgoing messages from two samples taken some time apart. */
 import type { GroupCounts, QueueEngine, QueueTopic } from './contract.ts'
 
-/** The message counts of the topics' consumer groups at one point in time. */
 export interface DepthSample {
   readonly groups: readonly GroupSample[]
 }
 
 interface GroupSample extends Omit<GroupCounts, 'paused'> {
-  /** True if the consumer group is paused. Null if the engine cannot store a pause. */
+  /** Null if the engine cannot store a pause. */
   readonly paused: boolean | null
-  /** The time at which the messages were counted, from `performance.now()`. */
+  /** A value of `performance.now()`. */
   readonly at: number
 }
 
-/** Rates in messages per second. A rate is null if only one sample was taken, or if the engine does not report the necessary counts. */
+/** A rate is null if only one sample was taken, or if the engine does not report the necessary counts. */
 export interface Rates {
   /** The rate at which messages were assigned a position in the queue. */
   readonly inPerSecond: number | null
-  /** The rate at which messages were acknowledged. */
   readonly outPerSecond: number | null
-  /** The rate at which the queue's depth grows. Negative if the queue shrinks. */
+  /** Negative if the queue shrinks. */
   readonly growthPerSecond: number | null
 }
 
@@ -42,7 +40,6 @@ export interface PartitionRow extends Rates {
 export interface GroupRow extends Omit<PartitionRow, 'partition' | 'leases' | 'epoch'> {
   /** The number of ordered partitions. The partitions for messages without a key are not included. */
   readonly partitions: number
-  /** The number of ordered partitions on which a consumer holds a lease. */
   readonly leased: number
 }
 
@@ -59,10 +56,7 @@ export async function sampleDepths(engine: QueueEngine, topics: readonly QueueTo
   return { groups }
 }
 
-/**
- * Returns one row of queue statistics for each partition. The rows include message rates only if there is an earlier
- * sample of the queue depths.
- */
+/** The rows include rates only if there is an earlier sample. */
 export function partitionRows(now: DepthSample, before: DepthSample | null): PartitionRow[] {
   return now.groups.flatMap(({ topic, group, paused, partitions, at }) => {
     const earlier = before?.groups.find((each) => each.topic === topic && each.group === group)
@@ -92,7 +86,6 @@ export function partitionRows(now: DepthSample, before: DepthSample | null): Par
   })
 }
 
-/** Aggregates the rows of the partitions into one row for each consumer group. */
 export function groupRows(rows: readonly PartitionRow[]): GroupRow[] {
   return groupPartitionRows(rows).map((partitions): GroupRow => {
     const [{ topic, group, paused }] = partitions as [PartitionRow]

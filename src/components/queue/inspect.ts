@@ -14,19 +14,18 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { type DeadMessage, partitionName, type QueueEngine, type QueueMessage, type QueueTopic } from './contract.ts'
 
-/** The maximum number of dead letters that one action on all of a group's dead letters processes. */
+/** The limit for one action on all of a group's dead letters. */
 const deadLettersMax = 100_000
-/** The maximum number of dead letters in one page of a listing. */
 const pageSizeMax = 1_000
 /** The maximum number of dead letters that one call to the engine redrives or deletes. */
 const chunkSizeMax = 10_000
-/** The number of dead letters in one page for the admin routes. It is small because a page contains the whole messages. */
+/** A page for the admin routes is small, because it contains the whole messages. */
 const attentionPageSize = 100
-/** The number of a group's oldest dead letters that the admin routes list. It is small because RabbitMQ reads all of them for each page. */
+/** The admin routes list only this many of a group's oldest dead letters, because RabbitMQ reads all for each page. */
 const listedMax = 200
 /** The number of a group's oldest dead letters among which an action looks for its items. */
 const searchedMax = 2 * listedMax
-/** The maximum number of topics that are read concurrently, so that a listing does not use up all connections to the engine. */
+/** A listing must not use up all connections to the engine. */
 const concurrencyMax = 4
 
 export interface MessageCounts {
@@ -35,7 +34,6 @@ export interface MessageCounts {
   readonly dead: number
 }
 
-/** Returns a group's message counts over all partitions. */
 export async function countMessages(topic: QueueTopic, group: string): Promise<MessageCounts> {
   const counts = await topic.counts(group)
   const sum = (name: keyof MessageCounts): number => counts.reduce((total, each) => total + each[name], 0)
@@ -66,8 +64,8 @@ export async function peekPartitions(
 }
 
 /**
- * Merges two lists of messages by publication time, but preserves the order within each partition. A partition is not
- * always sorted by time, because a redriven message is older than the messages ahead of it.
+ * Preserves the order within each partition. A partition is not always sorted by time, because a redriven message is
+ * older than the messages ahead of it.
  */
 function mergeByPublishTime(some: readonly QueueMessage[], others: readonly QueueMessage[]): QueueMessage[] {
   const all: QueueMessage[] = []
@@ -82,7 +80,7 @@ function mergeByPublishTime(some: readonly QueueMessage[], others: readonly Queu
   }
 }
 
-/** Reads a group's dead letters page by page, oldest first, and returns the first `limit` results of `pick` that are not undefined. */
+/** Returns the first `limit` results of `pick` that are not undefined, oldest dead letter first. */
 async function collectDeadLetters<T>(
   topic: QueueTopic,
   group: string,
@@ -126,7 +124,6 @@ export async function redriveLetters(topic: QueueTopic, group: string, letters: 
   }
 }
 
-/** Deletes dead letters. Returns how many were deleted. */
 export async function dropLetters(topic: QueueTopic, group: string, letters: readonly string[]): Promise<number> {
   let dropped = 0
   for (let from = 0; from < letters.length; from += chunkSizeMax)

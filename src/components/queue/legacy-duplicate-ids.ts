@@ -7,7 +7,7 @@ import { hasHeaderSql, jobHeader } from './reused-message-ids.ts'
 
 const code = 'id-repeated'
 
-/** The SQL values for the columns `code`, `reason` and `attempts` of a dead letter that the upgrade creates for a duplicate id. */
+/** The values for the columns `code`, `reason` and `attempts` of such a dead letter. */
 export const repeatedIdReasonSql = `'${code}', 'An earlier message with the same id was waiting when the queue was upgraded. This one was not delivered: redrive it when that one is done.', 0`
 
 /**

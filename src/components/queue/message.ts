@@ -96,17 +96,14 @@ export interface Delivery<T = unknown> {
 const publishOptionNames = ['key', 'priority', 'delay', 'at', 'id', 'headers', 'track', 'signal', 'transaction']
 const idPattern = /^[\x21-\x7e]+$/
 const headerPattern = /^[a-z][a-z0-9_.-]{0,63}$/
-/** The longest allowed delay, ten years, in milliseconds. A longer delay indicates that the caller used the wrong unit. */
+/** Ten years. A longer delay indicates that the caller used the wrong unit. */
 const delayMsMax = 10 * 366 * 86_400_000
 
 const noHeaders: MessageHeaders = Object.freeze({})
 
 const invalidMessage = (message: string): HeadraceError => new HeadraceError('message-invalid', message)
 
-/**
- * Validates a value and its publish options before anything is stored, and builds the message. Throws
- * 'message-invalid', 'message-too-large' or 'option-unknown'.
- */
+/** Throws 'message-invalid', 'message-too-large' or 'option-unknown' before anything is stored. */
 export function newMessage(value: unknown, options: PublishOptions, topic: Partitioning, bytesMax: number, now: number): NewMessage {
   checkNames('publish', options, publishOptionNames)
   const { key = '', id = newId(now), headers: userHeaders = noHeaders, priority = 'normal', track = false } = options
@@ -139,14 +136,10 @@ export function newMessage(value: unknown, options: PublishOptions, topic: Parti
   }
 }
 
-/**
- * If the topic reuses message ids, adds a job name, which distinguishes this message from others with the same id.
- * Otherwise returns the message unchanged. By default, a new job name is generated.
- */
+/** Adds a job name if the topic reuses message ids. By default, a new name is generated. */
 export const withJobIdentity = (message: NewMessage, { reusesIds }: Pick<QueueTopic, 'reusesIds'>, job?: string): NewMessage =>
   reusesIds === true ? asJob(message, job ?? newId(message.publishedAt)) : message
 
-/** Parses the message body as JSON. Returns the value, or the reason why the message is malformed. */
 export function parseMessageBody(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {
   if (message.malformed !== null) return { malformed: message.malformed }
   try {
@@ -156,10 +149,7 @@ export function parseMessageBody(message: QueueMessage): { readonly value: unkno
   }
 }
 
-/**
- * Serializes a value as JSON. Throws 'message-invalid' or 'message-too-large'. `optionName` is the option that sets
- * `bytesMax`, and appears in the error message.
- */
+/** Throws 'message-invalid' or 'message-too-large'. `optionName` is the option that sets `bytesMax`. */
 export function serializeBody(value: unknown, bytesMax: number, optionName: string): string {
   let body: string | undefined
   try {
@@ -207,7 +197,7 @@ function dueAt({ delay, at }: PublishOptions, now: number): number | null {
   return due <= now ? null : due
 }
 
-/** Converts a `Date` from the user to milliseconds since 1970. Throws 'message-invalid' if the value is not a valid `Date`. */
+/** Throws 'message-invalid' if the value is not a valid `Date`. */
 export function timeOf(at: unknown): number {
   const time = isDate(at) ? at.getTime() : Number.NaN
   if (Number.isNaN(time)) throw invalidMessage('The time at which a message is due must be a valid Date.')
@@ -215,17 +205,11 @@ export function timeOf(at: unknown): number {
 }
 
 const idRandomBytes = 10
-/**
- * A pool of random bytes for many ids. Requesting random bytes from the system for each id would cost more than all
- * other work on a message.
- */
+/** Requesting random bytes from the system for each id would cost more than all other work on a message. */
 const randomPool = Buffer.alloc(idRandomBytes * 400)
 let randomUsed = randomPool.length
 
-/**
- * Generates an id from the time in milliseconds, followed by 80 random bits. The ids increase over time, so new entries
- * are written at the end of an index.
- */
+/** An id is the time, followed by 80 random bits. So new entries are written at the end of an index. */
 function newId(now: number): string {
   if (randomUsed === randomPool.length) {
     randomFillSync(randomPool)

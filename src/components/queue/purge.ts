@@ -4,7 +4,6 @@
  */
 import type { PartitionCounts } from './contract.ts'
 
-/** The maximum number of messages that one step of a purge deletes. */
 export const purgeStepMessagesMax = 10_000
 
 /**

@@ -23,35 +23,22 @@ export const asJob = (message: NewMessage, job: string): NewMessage => ({
   headers: { ...message.headers, [trackHeader]: 'true', [jobHeader]: job },
 })
 
-/**
- * Returns the job name of a message, or '' if the header is missing or invalid. The header is validated because other
- * clients can write any value into it.
- */
+/** Returns '' if the header is missing or invalid. Other clients can write any value into it. */
 export function jobOf({ headers }: { readonly headers?: MessageHeaders }): string {
   const job = headers?.[jobHeader]
   return job !== undefined && jobPattern.test(job) ? job : ''
 }
 
-/**
- * Returns the deduplication key of a message: its id, followed by its job name if it has one. A space is a safe
- * separator, because ids never contain spaces.
- */
+/** A space is a safe separator, because ids never contain spaces. */
 export const dedupeKey = (id: string, job: string): string => (job === '' ? id : `${id} ${job}`)
 
-/**
- * Returns the job name and the *stay* of a queued message. A stay identifies one period in the queue, from a
- * publication or redrive until the message leaves the queue.
- */
+/** A *stay* identifies one period in the queue, from a publication or redrive until the message leaves the queue. */
 export const queuedIdentityOf = (message: Pick<QueueMessage, 'headers' | 'publishedAt' | 'redriven'>): Queued => ({
   job: jobOf(message),
   stay: `${message.publishedAt} ${message.redriven}`,
 })
 
-/**
- * Converts a database row to a `Standing`, which consists of the stored status of a message id and the message that is
- * queued with that id. The row contains the status, and the columns of the newest queued message with the id. These
- * columns are null if no such message is queued.
- */
+/** The row has the status, and the columns of the newest queued message with the id, which are null if there is none. */
 export function queueStatusFromRow({ status, headers, published_at, redriven }: Readonly<Record<string, unknown>>): Standing {
   const text = typeof status === 'string' ? status : null
   if (typeof headers !== 'string') return { status: text, queued: 'gone' }
@@ -60,8 +47,7 @@ export function queueStatusFromRow({ status, headers, published_at, redriven }: 
 }
 
 /**
- * Returns a SQL condition that tests whether the JSON headers in `column` include the given Headrace header. A LIKE
- * pattern is safe here, because JSON escapes the quotes inside values, and the header names of users cannot contain a
- * colon.
+ * A LIKE pattern is safe here, because JSON escapes the quotes inside values, and the header names of users cannot
+ * contain a colon.
  */
 export const hasHeaderSql = (column: string, header: string): string => `${column} like '%"${header}":"%'`

@@ -18,7 +18,7 @@ export interface TransactionClock {
 
 export const processClock: TransactionClock = { now: () => performance.now(), pause, limit: ioTimeout }
 
-/** Like `ioTimeout`, but on the given clock. Calls `onTimeout` after `ms`, and returns a function that cancels the timeout. */
+/** Like `ioTimeout`, but on the given clock. Returns a function that cancels the timeout. */
 export function startTimeout(clock: TransactionClock, ms: number, onTimeout: () => void): () => void {
   if (clock.limit !== undefined) return clock.limit(ms, onTimeout)
   const stop = new AbortController()
@@ -27,7 +27,7 @@ export function startTimeout(clock: TransactionClock, ms: number, onTimeout: () 
   return () => stop.abort(null)
 }
 
-/** Like `withTimeout`, but on the given clock. Resolves to the value, or to `fallback` if the value does not arrive within `ms`. */
+/** Like `withTimeout`, but on the given clock. */
 export function withClockTimeout<T, L>(clock: TransactionClock, value: Promise<T>, ms: number, fallback: L): Promise<T | L> {
   return withCancellation(
     value,
@@ -36,10 +36,7 @@ export function withClockTimeout<T, L>(clock: TransactionClock, value: Promise<T
   )
 }
 
-/**
- * The time that each final cleanup step of `close()` gets even after `closeTimeoutMs` has elapsed. It is enough for a
- * database that is responding.
- */
+/** Each final cleanup step gets this time even after `closeTimeoutMs`. It is enough for a database that is responding. */
 const closeGraceMs = 1_000
 
 /** The deadline of one `close()` call. Work that has not finished by the deadline continues in the background. */
@@ -57,7 +54,6 @@ export class CloseDeadline {
     await withClockTimeout(this.#clock, work, Math.max(msMin, this.#deadline - this.#clock.now()), undefined)
   }
 
-  /** Waits for cleanup work, and allows it at least `closeGraceMs`, even if the deadline has passed. */
   waitWithGrace(work: Promise<unknown>): Promise<void> {
     return this.wait(work, closeGraceMs)
   }

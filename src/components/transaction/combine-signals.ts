@@ -6,10 +6,7 @@ import type { TransactionClock } from './clock.ts'
 
 type Signals = readonly (AbortSignal | undefined)[]
 
-/**
- * Returns a controller that aborts as soon as any of the signals aborts, with that signal's reason. `unlink` removes
- * the listeners from the signals.
- */
+/** The controller aborts with the reason of the first signal that aborts. `unlink` removes the listeners. */
 export function combineSignals(signals: Signals): { readonly controller: AbortController; unlink(): void } {
   const controller = new AbortController()
   const links = signals.flatMap((signal) => (signal === undefined ? [] : [{ signal, abort: () => controller.abort(signal.reason) }]))
@@ -25,7 +22,6 @@ export function combineSignals(signals: Signals): { readonly controller: AbortCo
   }
 }
 
-/** Resolves after `ms`, or when one of the signals aborts. */
 export async function pauseUnlessAborted(clock: TransactionClock, ms: number, signals: Signals): Promise<void> {
   const combined = combineSignals(signals)
   await clock.pause(ms, combined.controller.signal)

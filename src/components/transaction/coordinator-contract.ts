@@ -26,9 +26,9 @@ export interface CoordinatorOptions extends DeploymentOptions, Optional<Coordina
   /** If true, recovery runs continuously in the background. If false, call `recover()` yourself. Default: true. */
   readonly recovery?: boolean | undefined
   /**
-   * Returns true if the coordinator that created a global transaction id (gid) is retired: it can never commit again,
-   * because all databases have seen a higher epoch. Recovery then deletes the abort decisions that it recorded for that
-   * coordinator. By default, no coordinator counts as retired, and these decisions are retained.
+   * Returns true if the coordinator that created a gid is retired: it can never commit again, because all databases
+   * have seen a higher epoch. Recovery then deletes the abort decisions that it recorded for that coordinator. By
+   * default, no coordinator counts as retired, and these decisions are retained.
    */
   readonly isRetired?: ((coordinator: GidParts) => boolean) | undefined
   /** The clock for timeouts and delays. Default: the monotonic clock of the process. */

@@ -16,8 +16,8 @@ export interface PreparedTransaction {
 
 export interface CommitOptions<T> {
   /**
-   * Stores the commit decision in a decision log outside the databases, by committing a row with the global transaction
-   * id (gid). It is called once, when all branches are prepared.
+   * Stores the commit decision in a decision log outside the databases, by committing a row with the gid. It is called
+   * once, when all branches are prepared.
    *
    * If `decide` throws, everything is rolled back. The exception is 'transaction-unknown', after which the coordinator
    * first queries that log for the decision. It also queries the log if `decide` is still running `settleWaitMs` after

@@ -8,7 +8,6 @@ import { listenBacklog } from '../../../std/os/socket-limits.ts'
 import { type Endpoint, headerBufferBytes, type BalancerSettings, type Target } from '../contract.ts'
 import { openFilesLimit, quotedRetryStream, watchersMaxFor, watchersName } from '../watchers.ts'
 
-/** The maximum number of nodes in the HAProxy backend at one time. */
 const slotsMax = 64
 
 /**
@@ -17,12 +16,11 @@ const slotsMax = 64
  */
 export const backupPrefix = 'last'
 
-/** The placeholder address of the HAProxy server entries to which no node is assigned. Nothing listens on this address. */
+/** The address of the slots without a node. Nothing listens on it. */
 const unusedAddress = '127.0.0.1:1'
 
 /**
- * Returns a complete HAProxy configuration file. `socket` is the path of the runtime socket through which the nodes are
- * updated.
+ * `socket` is the path of the runtime socket.
  *
  * A resent command is applied only once, because all nodes that share a home know its id. HAProxy therefore retries an
  * unanswered request on another node. It does so even if the request was already sent, or if HAProxy itself closed the

@@ -30,7 +30,7 @@ export function adoptHaproxy(socket: string, name: string): Balancer {
   return { setTargets: createTargetSetter(socket, name), close: async () => {}, failure: new Promise(() => {}) }
 }
 
-/** Starts HAProxy in front of the given nodes. Throws 'balancer-missing' or 'balancer-refused'. */
+/** Throws 'balancer-missing' or 'balancer-refused'. */
 export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoint, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('haproxy')
   const folder = makeTemporaryFolder(join(tmpdir(), 'headrace-balance-'))
@@ -68,10 +68,7 @@ export async function startHaproxy(settings: BalancerSettings, endpoint: Endpoin
   }
 }
 
-/**
- * The original health check address of each server entry (slot) in HAProxy, by slot name. The address is saved when the
- * slot is first assigned to a node that has a separate operator port.
- */
+/** The original health check address of each slot, saved when the slot first gets a node with a separate operator port. */
 type PreviousChecks = Map<string, Slot['check']>
 
 function createTargetSetter(socket: string, name: string): Balancer['setTargets'] {
@@ -112,7 +109,6 @@ async function applyTargets(
     )
 }
 
-/** Returns the changes that make HAProxy's server slots match the given nodes. */
 function changesOf(slots: readonly Slot[], targets: readonly Target[], previousChecks: PreviousChecks): string[] {
   const changes: string[] = []
   const unassigned = new Map(slots.map((slot) => [slot.name, slot]))
@@ -144,33 +140,30 @@ function slotChanges(slot: Slot, target: Target, previousChecks: PreviousChecks)
     ...((check.host ?? target.host) === wantedCheck.host ? [] : [`${name} check-addr ${wantedCheck.host}`]),
     ...((check.port ?? target.port) === wantedCheck.port ? [] : [`${name} check-port ${wantedCheck.port}`]),
     ...(weight === target.weight ? [] : [`${name} weight ${target.weight}`]),
-    // If a node is shutting down and its slot (its server entry in HAProxy) was never enabled, the slot stays disabled, so that
-    // the node receives no requests.
+    // A slot that was never enabled stays disabled if its node is shutting down, so that the node receives no requests.
     ...(state === wantedState || (state === 'maint' && !target.acceptsRequests) ? [] : [`${name} state ${wantedState}`]),
   ]
 }
 
 /**
- * Returns the address for a node's health checks. This is the node's operator port if it has one, and otherwise the
- * address from HAProxy's configuration. Saves the original address of the HAProxy server entry in `previousChecks`
- * before it is overwritten.
+ * Returns the node's operator port if it has one, and otherwise the address from HAProxy's configuration. Saves the
+ * slot's original address in `previousChecks`.
  */
 function resolveCheckEndpoint({ name, check }: Slot, target: Target, previousChecks: PreviousChecks): Endpoint {
   if (target.check === undefined) {
     const { host, port } = previousChecks.get(name) ?? check
     return { host: host ?? target.host, port: port ?? target.port }
   }
-  // Remember the original health check address of this HAProxy server entry, so that it can be restored. If its port already
-  // equals the node's health check port, the address is not the original one. It was set for this node by an earlier process, or
-  // by a configuration that `--print` generated.
+  // If the slot's port already equals the node's check port, the address is not the original one. It was set for this
+  // node by an earlier process, or by a configuration that `--print` generated.
   if (!previousChecks.has(name)) previousChecks.set(name, check.port === target.check.port ? { host: null, port: null } : check)
   return target.check
 }
 
 /**
- * Selects a server slot for a node. The search starts at a slot that is derived from the node's address, so that
- * several balancers assign most nodes to the same slots. This matters because HAProxy maps the hash of a header to a
- * slot, not to an address. A slot that is still enabled for a removed node is used only if no slot is free.
+ * The search starts at a slot that is derived from the node's address, so that several balancers assign most nodes to
+ * the same slots. This matters because HAProxy maps the hash of a header to a slot, not to an address. A slot that is
+ * still enabled for a removed node is used only if no slot is free.
  */
 function findFreeSlot(slots: readonly Slot[], unassigned: ReadonlyMap<string, Slot>, target: Target): Slot | undefined {
   const first = hash32(formatAddress(target)) % slots.length

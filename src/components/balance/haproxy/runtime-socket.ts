@@ -7,7 +7,6 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { backupPrefix } from './configuration.ts'
 
-/** The timeout for a response from HAProxy, in milliseconds. */
 const responseTimeoutMs = 5_000
 
 /** A server entry in the HAProxy backend, to which a node can be assigned. */
@@ -15,10 +14,7 @@ export interface Slot {
   readonly name: string
   readonly host: string
   readonly port: number
-  /**
-   * The address of the health checks for this HAProxy server entry. A field is null if it was never set, in which case
-   * HAProxy uses the server's own host or port.
-   */
+  /** A field is null if it was never set, in which case HAProxy checks the server's own host or port. */
   readonly check: { readonly host: string | null; readonly port: number | null }
   readonly weight: number
   readonly state: 'ready' | 'drain' | 'maint'
@@ -44,10 +40,7 @@ export class RuntimeSocket {
     return (await this.#send('show backend')).split('\n').includes(this.#backend)
   }
 
-  /**
-   * Returns the current state of all server entries (slots) in the HAProxy backend, without the backup servers. Throws
-   * 'balancer-refused' if the backend does not exist.
-   */
+  /** Leaves out the backup servers. Throws 'balancer-refused' if the backend does not exist. */
   async listSlots(): Promise<Slot[]> {
     const response = await this.#send(`show servers state ${this.#backend}`)
     const [, names, ...rows] = response.trim().split('\n')
@@ -78,8 +71,8 @@ export class RuntimeSocket {
   }
 
   /**
-   * Applies changes such as `n3 state drain` to HAProxy's server entries and to their backup entries. Throws
-   * 'balancer-refused' if HAProxy's runtime socket lacks the permission to change servers.
+   * Applies changes such as `n3 state drain` to the slots and to their backup servers. Throws 'balancer-refused' if the
+   * socket lacks the permission to change servers.
    */
   async setServers(changes: readonly string[]): Promise<void> {
     const withBackups = changes.flatMap((change) =>

@@ -33,10 +33,7 @@ ${method}${servers.join('') || '  server 127.0.0.1:1 down;\n'}  keepalive ${idle
 ${key}${block(name)}${block(watchersName(name))}`
 }
 
-/**
- * Returns the path of the flag file that exists while nginx is about to reload. The flag file is next to the
- * configuration file `include`.
- */
+/** The marker file exists while nginx is about to reload. */
 export const reloadMarkerPath = (include: string): string => `${include}.loading`
 
 /**
@@ -124,7 +121,7 @@ function watcherLocations(name: string): string {
 ${refusals.join('')}`
 }
 
-/** Returns a complete nginx configuration file. All files that nginx writes are placed in `folder`. */
+/** All files that nginx writes are placed in `folder`. */
 export function configuration(settings: BalancerSettings, endpoint: Endpoint, include: string, folder: string): string {
   const temporary = ['client_body', 'proxy', 'fastcgi', 'uwsgi', 'scgi'].map((kind) => `  ${kind}_temp_path ${folder}/${kind};\n`)
   return `daemon off;

@@ -19,8 +19,8 @@ import { configuration, reloadMarkerPath, upstream } from './configuration.ts'
 import { ReadinessProbe } from '../readiness-probe.ts'
 
 /**
- * The length of two waits, in milliseconds. Before nginx reloads, responses ask clients to open new connections for
- * this long. After the reload, they do so for this long again, while nginx closes the old connections.
+ * Responses ask clients to open new connections for this long before a reload, and for this long again after it, while
+ * nginx closes the old connections.
  */
 const reloadGraceMs = 1_000
 
@@ -55,7 +55,7 @@ export function adoptNginx(include: string, settings: BalancerSettings, config: 
   }
 }
 
-/** Starts nginx in front of the given nodes. Throws 'balancer-missing' or 'balancer-refused'. */
+/** Throws 'balancer-missing' or 'balancer-refused'. */
 export async function startNginx(settings: BalancerSettings, endpoint: Endpoint, targets: readonly Target[]): Promise<Balancer> {
   const path = findProgram('nginx')
   // If nginx is started as root, its workers run as another user. They need access to this directory to check for the reload
@@ -153,8 +153,7 @@ class UpstreamFile {
       if (!fullConfig.includes(text)) {
         throw new HeadraceError('balancer-refused', `nginx does not read ${this.#file}. Add to http { … }:  include ${this.#file};`)
       }
-      // A reload of nginx that reports an error may still have taken effect, so record that it is unknown which configuration
-      // nginx has loaded.
+      // A reload that reports an error may still have taken effect.
       this.#loaded = null
       await this.#reload()
       this.#loaded = text
@@ -167,12 +166,11 @@ class UpstreamFile {
 
   async #reload(): Promise<void> {
     const marker = reloadMarkerPath(this.#file)
-    // The file that tells nginx that a reload is coming must be deleted even if this process is killed. Otherwise nginx would
-    // keep closing every connection after one response.
+    // The marker must be deleted even if this process is killed. Otherwise nginx would keep closing every connection
+    // after one response.
     const endWatch = removeOnExit(marker)
     try {
-      // The file that signals a reload in progress must be readable by other users, because the nginx workers open it if
-      // open_file_cache is enabled.
+      // The marker must be readable by other users, because the nginx workers open it if open_file_cache is enabled.
       publishFile(marker, '')
       await pause(reloadGraceMs)
       await this.#control.reload()

@@ -19,9 +19,8 @@ import type { Offset } from './fetch.ts'
 import type { PartitionOffset } from './offset-mirror.ts'
 import { nameOf, noTopicId, type Partition } from './topics.ts'
 
-/** A placeholder offset that stands for the earliest offset that is available in the partition. */
 export const earliestOffset: Offset = Object.freeze({ offset: -1, epoch: -1 })
-/** The maximum number of gaps (ranges of missing messages) that an error message lists. */
+/** The maximum number of gaps that an error message lists. */
 const namedMax = 3
 
 export interface Cursor {
@@ -31,9 +30,9 @@ export interface Cursor {
   laterTopicId: string | undefined
   partition: Partition
   from: Offset
-  /** True until the first successful fetch from this Kafka partition since reading of the log started. */
+  /** True until the first successful fetch from this partition. */
   isAtStart: boolean
-  /** True if the Kafka broker reported that the offset `from` is out of range. The broker is then queried for the available offsets. */
+  /** True if the broker reported that `from` is out of range. The broker is then queried for the available offsets. */
   isOutOfRange: boolean
   isBusy: boolean
   /**
@@ -59,13 +58,13 @@ const positionOf = ({ topicId, from: { offset, epoch }, laterTopicId }: Cursor):
 export class Cursors {
   /** The cursors of all partitions, in the order in which the next fetch serves them. */
   readonly all = new Map<string, Cursor>()
-  /** The log entries that were fetched from Kafka, and that `read` has not yet returned to its caller. */
+  /** The fetched entries that `read` has not returned yet. */
   entries: LogEntry[] = []
   readonly #startPositions: ReadonlyMap<string, string>
   readonly #maySkipGaps: boolean
   readonly #onSkip: (description: string) => void
   readonly #gaps = new Map<string, string>()
-  /** The `passGap` value that an operator must set to skip the first range of messages that was found missing from a Kafka partition. */
+  /** The `passGap` value that skips the first gap. */
   #token = ''
   #cachedStopError: HeadraceError | null = null
 
@@ -79,7 +78,7 @@ export class Cursors {
     return this.#gaps.size > 0
   }
 
-  /** The 'log-gap' error that explains why reading has stopped, or null if reading has not stopped. */
+  /** The 'log-gap' error, or null if reading has not stopped. */
   get stopError(): HeadraceError | null {
     if (!this.isStopped) return null
     this.#cachedStopError ??= this.#createStopError()
@@ -87,8 +86,8 @@ export class Cursors {
   }
 
   /**
-   * Updates the read positions in a topic's partitions from a broker's current metadata. A partition that was added to
-   * a known topic is read from offset 0. `startOffsets` applies to a topic that has never been read.
+   * Applies a broker's current metadata. A partition that was added to a known topic is read from offset 0.
+   * `startOffsets` applies to a topic that has never been read.
    */
   update(topic: string, partitions: readonly Partition[], startOffsets?: ReadonlyMap<number, number>): void {
     const topicId = partitions[0]?.topicId ?? ''
@@ -126,7 +125,7 @@ export class Cursors {
     }
   }
 
-  /** Moves the read position in a Kafka partition, and appends the entry with which home stores the new position. */
+  /** Moves a cursor, and appends the entry with which home stores the new position. */
   move(cursor: Cursor, to: Offset, message: LogEntry['message'] = null): void {
     cursor.from = to
     this.entries.push({ lane: cursor.lane, position: positionOf(cursor), message })
@@ -180,7 +179,7 @@ export class Cursors {
     return cursor
   }
 
-  /** Returns the read position in each Kafka partition that home will store once all fetched entries are committed. */
+  /** Returns the positions that home will store once all fetched entries are committed. */
   #positions(): Map<string, string> {
     const positions = new Map(this.#startPositions)
     for (const cursor of this.all.values()) positions.set(cursor.lane, positionOf(cursor))

@@ -9,7 +9,7 @@ import { groupBy } from '../../../std/collections/group-by.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { leaderOf, noTopicId, type Partition } from './topics.ts'
 
-/** The size limit of one fetch response. The broker always returns the first record batch completely, even if that batch is larger. */
+/** The broker always returns the first record batch completely, even if that batch is larger. */
 const fetchBytesMax = 256 * 1024
 /** A fetch fails once a quota has held it back for this multiple of the request timeout. */
 const throttledTimeoutsMax = 3
@@ -18,12 +18,11 @@ const readCommitted = 1
 const since = { logStartOffset: 5, sessions: 7, readReplica: 11, taggedFields: 12, topicIds: 13 }
 const divergingEpochTag = 0
 
-/** A position in a Kafka partition. */
 export interface Offset {
   readonly offset: number
   /**
-   * Kafka's leader epoch for the record batch just before this offset, or -1 if unknown. The broker uses the leader
-   * epoch to check that this record batch still exists.
+   * The leader epoch of the batch just before this offset, or -1 if unknown. The broker checks with it that the batch
+   * still exists.
    */
   readonly epoch: number
 }
@@ -45,16 +44,13 @@ export interface FetchResult {
    */
   readonly end: number
   readonly stable: number
-  /**
-   * The offset from which the Kafka partition no longer matches the records that were read from it earlier, because its
-   * end was truncated. Null if the partition has not diverged.
-   */
+  /** The offset from which a truncated partition no longer matches the records that were read earlier, or null. */
   readonly divergesAt: number | null
 }
 
 /**
- * Fetches records from partitions that all have the same leader. The broker serves the partitions in the order of
- * `requests`. It waits up to `waitMs` if no partition has new records.
+ * The partitions must have the same leader, which serves them in the order of `requests`. It waits up to `waitMs` if no
+ * partition has new records.
  */
 export async function fetchFrom(session: Session, requests: readonly FetchRequest[], waitMs: number): Promise<FetchResult[]> {
   const leader = leaderOf(requests[0]?.partition as Partition)

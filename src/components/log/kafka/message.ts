@@ -11,10 +11,7 @@ const aliases: ReadonlyMap<string, string> = new Map([
   ['ce_id', 'id'],
 ])
 
-/**
- * Returns a function that converts the records of one partition to messages. If `command` is not null, every message is
- * treated as that command, regardless of its headers.
- */
+/** If `command` is not null, every message is treated as that command, regardless of its headers. */
 export function messageConverter(partition: Partition, command: string | null): (span: RecordSpan) => LogMessage {
   const { topic, topicId, index } = partition
   const hasId = topicId !== noTopicId
@@ -40,7 +37,7 @@ export function messageConverter(partition: Partition, command: string | null): 
 export const allHeadersOf = ({ headers }: KafkaRecord): Record<string, string> =>
   Object.fromEntries(headers.map(([name, value]) => [name?.toString() ?? '', value?.toString() ?? '']))
 
-/** Extracts the command headers from a record. If a header name occurs several times, the last value wins, as in Kafka's own clients. */
+/** If a header name occurs several times, the last value wins, as in Kafka's own clients. */
 function headersOf(rawHeaders: KafkaRecord['headers']): Record<string, string> {
   const headers: Record<string, string> = {}
   for (const [key, value] of rawHeaders) {

@@ -7,7 +7,7 @@ import { headraceErrorOf } from '../../../std/errors/errors.ts'
 import { findCoordinator } from './coordinator.ts'
 import type { Partition } from './topics.ts'
 
-/** The interval between commits, as in Kafka's own consumer. Unchanged offsets are committed too, so that they do not expire. */
+/** The same interval as in Kafka's own consumer. Unchanged offsets are committed too, so that they do not expire. */
 const commitEveryMs = 5_000
 /** A refusal that may be transient is reported once it has occurred this often in a row. */
 const refusalsMin = 6

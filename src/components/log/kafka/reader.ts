@@ -28,19 +28,15 @@ import { spansOf } from './records.ts'
 import { startOffsets } from './start.ts'
 import { describeTopics, noLeaderError, offsetsOf, partitionsIn, readAction, refuseCompacted } from './topics.ts'
 
-/** How long a broker keeps a fetch request open while there are no new records, in milliseconds. */
 const fetchWaitMs = 500
-/** The interval between metadata requests, which discover new partitions and leaders, in milliseconds. */
+/** Metadata requests discover new partitions and leaders. */
 const metadataRefreshMs = 5_000
-/**
- * The delay before a failed partition is retried, in milliseconds. It is also the interval between metadata requests
- * while there is a failure.
- */
+/** The delay before a failed partition is retried, and the interval between metadata requests while there is a failure. */
 const retryMs = 250
 /** A slice ends when it reaches either limit. */
 const sliceEntriesMax = 1_000
 const sliceBytesMax = 1024 ** 2
-/** The longest time that `close` waits to copy the final positions to the consumer group, in milliseconds. */
+/** The longest time that `close` waits to copy the final positions to the consumer group. */
 const closeMsMax = 500
 /** Compaction can leave thousands of gaps. Only this many skipped gaps are logged one by one. */
 const skipNoticesMax = 100
@@ -62,9 +58,8 @@ export class KafkaReader implements LogReader {
   #sliceBytes = 0
   #paused: ReadonlySet<string> | undefined
   #skippedGaps = 0
-  /** The addresses of the Kafka partition leaders that have a request in flight. */
   readonly #busy = new Set<string>()
-  /** The time at which the last metadata refresh finished, or null while a refresh is in progress. */
+  /** Null while a refresh is in progress. */
   #refreshedAt: number | null = performance.now()
   #refreshError: HeadraceError | null = null
 

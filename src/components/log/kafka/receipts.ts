@@ -1,7 +1,7 @@
 /**
- * Creates and reads the topic `<app>.receipts`. A *receipt* lists the events of the last page (batch) that was
- * published to an event topic. The receipt topic is compacted and has one partition. The key of each receipt is the
- * name of its event topic.
+ * Creates and reads the topic `<app>.receipts`. A *receipt* lists the events of the last page that was published to an
+ * event topic. The receipt topic is compacted and has one partition. The key of each receipt is the name of its event
+ * topic.
  *
  * Receipts cannot be stored with the offsets of a consumer group, because Kafka deletes such an offset a week after its
  * last commit.
@@ -24,7 +24,7 @@ const spanFactor = 8
 
 export const receiptTopic = (app: string): string => `${app}.receipts`
 
-/** Creates the receipt topic, and waits until the topic appears in a broker's metadata. */
+/** Waits until the new topic appears in a broker's metadata. */
 export async function makeReceiptTopic(session: Session, name: string, replicas: number): Promise<Partition> {
   const configs = Object.entries(settings).map(([setting, value]) => ({ name: setting, value }))
   const topic = { name, numPartitions: 1, replicationFactor: replicas, assignments: [], configs }
@@ -86,8 +86,8 @@ async function lastBetween(
       if (span.kind === 'record' && span.record.key?.equals(key) === true) found = span.record.value
       next = span.next.offset
     }
-    // An empty fetch means that no records remain in the range of offsets being searched. The exception is a new Kafka partition
-    // leader that does not know yet what its followers have replicated. That case is treated as an error.
+    // An empty fetch means that no records remain in the range. The exception is a new leader that does not know yet
+    // what its followers have replicated.
     if (next === offset && fetched.stable < end) session.check(codes.leaderNotAvailable, readAction(partition.topic))
     offset = next === offset ? end : next
   }

@@ -7,10 +7,10 @@ import { groupBy } from '../../../std/collections/group-by.ts'
 
 export interface Partition {
   readonly topic: string
-  /** Kafka's id of the topic. A topic that is deleted and recreated with the same name gets a new id. */
+  /** A topic that is deleted and recreated with the same name gets a new id. */
   readonly topicId: string
   readonly index: number
-  /** The broker that leads the partition, or null while there is no leader. Partitions with the same leader share one `Broker` object. */
+  /** Null while there is no leader. Partitions with the same leader share one `Broker` object. */
   readonly leader: Broker | null
   readonly leaderEpoch: number
   readonly replicas: number
@@ -48,10 +48,7 @@ export async function describeTopics(session: Session, names: readonly string[])
   return new Map(names.map((topic) => [topic, partitionsOf(topic)]))
 }
 
-/**
- * Returns the partitions of one topic from the result of `describeTopics`. Throws the topic's error if the result
- * contains an error instead.
- */
+/** Returns the partitions of one topic from the result of `describeTopics`, or throws the topic's error. */
 export function partitionsIn(described: ReadonlyMap<string, Partition[] | HeadraceError>, topic: string): Partition[] {
   const found = described.get(topic) ?? topicMissingError(topic)
   if (Array.isArray(found)) return found
@@ -85,9 +82,8 @@ export function leaderOf(partition: Partition): Broker {
 const offsetBoundaries = { first: [-2n, 0], end: [-1n, 0], stable: [-1n, 1] } as const
 
 /**
- * Returns the first, end or last stable offset (as selected by `boundary`) of each Kafka partition, or an error for a
- * partition whose lookup failed. All partitions must have the same leader. For a time, returns the offset of the first
- * message from that time on, or -1 if there is none.
+ * Returns the offset or an error for each partition. All partitions must have the same leader. For a time, returns the
+ * offset of the first message from that time on, or -1 if there is none.
  */
 export async function offsetsOf(
   session: Session,

@@ -1,6 +1,6 @@
 /**
- * Publishes events to one Kafka topic. Each page (batch) of events is written in one transaction, together with a
- * *receipt* that lists those events.
+ * Publishes events to one Kafka topic. Each page of events is written in one transaction, together with a *receipt*
+ * that lists those events.
  *
  *   open      FindCoordinator and InitProducerId fence older writers and end their transaction.
  *             Then the writer reads the last receipt.
@@ -32,19 +32,13 @@ import { describeTopics, leaderOf, nameOf, type Partition, partitionsIn } from '
 const allReplicas = -1
 /** The transaction timeout, as a multiple of the request timeout. The broker aborts a transaction that takes longer. */
 const transactionCalls = 3
-/** The interval between metadata requests, which discover new partitions, in milliseconds. */
+/** Metadata requests discover new partitions. */
 const metadataRefreshMs = 30_000
-/**
- * The initial size limit of one record batch. The writer lowers the limit if the broker refuses a batch as too large.
- * The broker's default limit is 1 MiB.
- */
+/** The writer lowers this limit if the broker refuses a batch as too large. The broker's default limit is 1 MiB. */
 const batchBytesMax = 900 * 1024
 const sequencesMax = 2 ** 31
 
-/**
- * The transient errors that Kafka's transaction coordinator returns while it is starting, moving to another broker, or
- * finishing the previous transaction.
- */
+/** The coordinator returns these errors while it is starting, moving to another broker, or finishing the previous transaction. */
 const coordinatorBusyErrors: readonly unknown[] = ['CONCURRENT_TRANSACTIONS', 'COORDINATOR_LOAD_IN_PROGRESS']
 const coordinatorMovingErrors: readonly unknown[] = [...coordinatorBusyErrors, 'COORDINATOR_NOT_AVAILABLE', 'NOT_COORDINATOR']
 const isOneOf = (ids: readonly unknown[]) => (error: unknown) => HeadraceError.is(error) && ids.includes(error.details?.['kafka'])
@@ -69,7 +63,6 @@ interface OutgoingRecord {
   readonly bytes: number
 }
 
-/** The records that still have to be sent to one partition. */
 interface PartitionRecords {
   readonly partition: Partition
   readonly outgoing: OutgoingRecord[]
@@ -180,7 +173,7 @@ export class KafkaWriter implements LogWriter {
     this.#refreshedAt = performance.now()
   }
 
-  /** Groups the events by partition, and adds the receipt. Each key goes to the same partition that Kafka's Java producer would choose. */
+  /** Adds the receipt. Each key goes to the same partition that Kafka's Java producer would choose. */
   #groupByPartition(events: readonly EncodedEvent[], receipt: string): PartitionRecords[] {
     const partitionRecords = [...groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
       const partition = this.#partitions[index] as Partition
@@ -212,8 +205,8 @@ export class KafkaWriter implements LogWriter {
   }
 
   /**
-   * Sends records to one Kafka leader broker, with one record batch per partition in each request. A record batch that
-   * the broker refuses because of its content does not use up any of the producer's sequence numbers.
+   * Sends records to one leader, with one batch per partition in each request. A batch that the broker refuses because
+   * of its content uses up no sequence numbers.
    */
   async #produce(partitionRecords: readonly PartitionRecords[]): Promise<void> {
     const options = { ...this.#producer, sequences: this.#sequences, partitionLeaderEpoch: -1, compression: this.#options.compression }

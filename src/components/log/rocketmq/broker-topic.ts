@@ -7,8 +7,8 @@
  *
  * A queue delivers no new messages until all of its delivered messages are acknowledged or redelivered.
  *
- * The lane (the unit of ordering) of a message is its queue, not its message group. The reason is that a restarted
- * broker applies an acknowledgement to all earlier messages of the queue as well.
+ * The lane of a message is its queue, not its message group. The reason is that a restarted broker applies an
+ * acknowledgement to all earlier messages of the queue as well.
  */
 import * as client from 'rocketmq-client-nodejs/dist/util/index.js'
 import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definition_pb.js'
@@ -24,17 +24,11 @@ import { RedeliveryHorizon } from './redelivery-horizon.ts'
 
 const { Code } = definition
 
-/** The number of messages to request per response. This is the maximum that a broker returns. */
+/** The maximum that a broker returns in one response. */
 const messagesMax = 32
-/**
- * How long the proxy keeps a request open while there are no messages, in milliseconds. This is the lowest value that a
- * proxy accepts by default.
- */
+/** The lowest value that a proxy accepts by default. */
 const longPollMs = 5_000
-/**
- * How often the consumer registers with the RocketMQ proxy again, in milliseconds. A proxy drops a consumer that has
- * not announced itself for two minutes.
- */
+/** A proxy drops a consumer that has not announced itself for two minutes. */
 const joinEveryMs = 10_000
 
 export interface BrokerTopicOptions {
@@ -52,10 +46,7 @@ export interface Delivery extends LogEntry {
   readonly messageId: string
   /** The time at which the broker stored the message, as a value of `performance.now()`. */
   readonly waitingSince: number
-  /**
-   * The handle with which RocketMQ identifies the latest delivery of this message (its receipt handle). Only the latest
-   * delivery of a message can be acknowledged.
-   */
+  /** The receipt handle of the latest delivery. Only that delivery can be acknowledged. */
   handle: string
 }
 
@@ -65,10 +56,7 @@ export class BrokerTopic {
   readonly #options: BrokerTopicOptions
   readonly #topic: string
   readonly #horizon: RedeliveryHorizon
-  /**
-   * The delivered messages that are not yet acknowledged, keyed by `Delivery.name`. The map holds at most `messagesMax`
-   * messages per queue.
-   */
+  /** The key is `Delivery.name`. The map holds at most `messagesMax` messages per queue. */
   readonly #unacknowledged = new Map<string, Delivery>()
   #joinedAt = Number.NEGATIVE_INFINITY
   /** The age of the oldest message in the last response. It keeps the lag steady between an acknowledgement and the next response. */
@@ -92,8 +80,8 @@ export class BrokerTopic {
   }
 
   /**
-   * Registers this consumer with the RocketMQ proxy. Returns the number of deliveries after which the consumer group
-   * stops retrying a message. Throws if the group is not configured for ordered delivery.
+   * Registers with the proxy. Returns the number of deliveries after which the group stops retrying a message. Throws
+   * if the group is not configured for ordered delivery.
    */
   async join(): Promise<number> {
     const { topics, group } = this.#options
@@ -121,14 +109,14 @@ export class BrokerTopic {
       if (performance.now() - this.#joinedAt > joinEveryMs) await this.join()
       return await this.#receive()
     } catch (error) {
-      // Register this consumer again before the next request, which may reach a restarted RocketMQ proxy or a different proxy.
+      // Register again before the next request, which may reach a restarted proxy or a different proxy.
       this.#joinedAt = Number.NEGATIVE_INFINITY
       this.#horizon.recordFailure(performance.now())
       throw error
     }
   }
 
-  /** Acknowledges the messages at the broker. Never rejects. */
+  /** Never rejects. */
   async acknowledge(deliveries: readonly Delivery[]): Promise<void> {
     const request = new service.AckMessageRequest().setGroup(client.createResource(this.#options.group)).setTopic(resourceOf(this.#topic))
     for (const { messageId, handle } of deliveries) request.addEntries().setMessageId(messageId).setReceiptHandle(handle)
@@ -223,10 +211,7 @@ const matchAllFilter = (): definition.FilterExpression =>
 
 const msOf = (timestamp: { toDate(): Date } | undefined): number | undefined => timestamp?.toDate().getTime()
 
-/**
- * The same error is used for a consumer group that is missing and for one that does not preserve order. By default, a
- * RocketMQ broker automatically creates a missing group as unordered.
- */
+/** A missing group has the same error, because by default a broker creates a missing group as unordered. */
 const unorderedGroupError = (group: string): HeadraceError =>
   new HeadraceError(
     'engine-refused',

@@ -6,7 +6,7 @@ import { unzipSync, zstdDecompressSync } from 'node:zlib'
 import type { LogMessage } from '../contract.ts'
 import { decodeLz4 } from './lz4.ts'
 
-/** The size limit of a compressed body after decompression. It equals the broker's default limit for an uncompressed body. */
+/** The broker's default limit for an uncompressed body. */
 const decompressedBytesMax = 4 * 1024 ** 2
 
 type Decode = (bytes: Buffer, bytesMax: number) => Buffer

@@ -6,16 +6,13 @@ import { digestOf } from '../../../std/hash.ts'
 import { commandHeaders, type LogEvent, type LogMessage } from '../contract.ts'
 import { decompress } from './compression.ts'
 
-/** The maximum length of a message group name (RocketMQ's ordering key) that a RocketMQ proxy accepts by default, in bytes. */
+/** A proxy's default limit for the name of a message group, which is RocketMQ's ordering key. */
 const groupBytesMax = 63
 
-/** Replaces dots with underscores, because RocketMQ does not allow dots in the names of topics and groups. */
+/** RocketMQ does not allow dots in the names of topics and groups. */
 export const nameInRocketmq = (name: string): string => name.replaceAll('.', '_')
 
-/**
- * Converts a RocketMQ message to a `LogMessage`. `topic` is the topic name that the app uses. `queue` is a
- * human-readable name of the queue that holds the message.
- */
+/** `topic` is the name that the app uses. `queue` is a human-readable name. */
 export function toLogMessage(topic: string, queue: string, message: definition.Message): LogMessage {
   const system = message.getSystemProperties() ?? new definition.SystemProperties()
   const messageId = system.getMessageId()
@@ -33,8 +30,8 @@ export function toLogMessage(topic: string, queue: string, message: definition.M
 }
 
 /**
- * Returns the message group for an event: the event's key if RocketMQ accepts that key as a group, and otherwise a
- * digest of the key. Each event without a key gets a separate group.
+ * Returns the event's key if RocketMQ accepts it as a group, and otherwise its digest. Each event without a key gets a
+ * separate group.
  */
 export function groupOf({ key, id }: LogEvent): string {
   const fits = Buffer.byteLength(key) <= groupBytesMax && key.trim() !== '' && !/[\p{Cc}\p{Cs}]/u.test(key)

@@ -18,26 +18,22 @@ import type { LogEntry, LogReader } from '../contract.ts'
 import { nameInRocketmq } from './message.ts'
 import { type Delivery, BrokerTopic, type BrokerTopicOptions } from './broker-topic.ts'
 
-/** The interval between route lookups, which discover new brokers and queues, in milliseconds. */
+/** Route lookups discover new brokers and queues. */
 const routeRefreshMs = 10_000
 /**
- * The delay before a failed request is retried, in milliseconds. It is also the longest wait of `read`, and the
- * interval between lookups of the topics' routes (their brokers and queues) while there is a failure.
+ * The delay before a failed request is retried. It is also the longest wait of `read`, and the interval between route
+ * lookups while there is a failure.
  */
 const retryMs = 500
-/** The longest time that `close` waits for acknowledgements in flight, in milliseconds. */
+/** The longest time that `close` waits for acknowledgements in flight. */
 const closeMsMax = 1_000
-/** A warning is logged if the RocketMQ consumer group stops retrying a message after fewer deliveries than this. */
+/** A warning is logged if the group stops retrying a message after fewer deliveries than this. */
 const deliveriesMin = 1_000
 
 interface ReadState {
   readonly brokerTopic: BrokerTopic
   isBusy: boolean
-  /**
-   * A time that marks the progress of redelivery: every unacknowledged message that the broker first delivered before
-   * this time has been redelivered. The value is copied from `brokerTopic.settledAt`, but only after the received
-   * messages have been added to the list that `read` returns.
-   */
+  /** A copy of `brokerTopic.settledAt`, made only after the received messages have been added to the list that `read` returns. */
   settledAt: number
   error: HeadraceError | null
 }
@@ -59,7 +55,7 @@ export class RocketmqReader implements LogReader {
   /** The read state for each pair of topic and broker. */
   #readStates = new Map<string, ReadState>()
   #entries: Delivery[] = []
-  /** The time at which the last lookup of the topics' routes (their brokers and queues) finished, or null while a lookup is in progress. */
+  /** Null while a route lookup is in progress. */
   #refreshedAt: number | null = performance.now()
   #refreshError: HeadraceError | null = null
 

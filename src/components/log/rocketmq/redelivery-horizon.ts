@@ -10,17 +10,14 @@
  *   queue, the horizon becomes the current time.
  */
 
-/**
- * A safety margin for acknowledgements that the broker has not persisted. A broker writes acknowledgements to disk
- * every 5 seconds, and loses the newer acknowledgements if it is killed.
- */
+/** A broker writes acknowledgements to disk every 5 seconds, and loses the newer ones if it is killed. */
 const unsavedMsMax = 10_000
 
 export interface ReceiveResult {
   readonly startedAt: number
-  /** The broker's queues in which this log reader still had unacknowledged messages when its request for more messages started. */
+  /** The queues in which this reader still had unacknowledged messages when the request started. */
   readonly busy: ReadonlySet<number>
-  /** For each queue, the age of its last message in the response: the time since the broker stored that message, in milliseconds. */
+  /** For each queue, the milliseconds since the broker stored the last message of the response. */
   readonly ages: ReadonlyMap<number, number>
   /** True if the response contains fewer messages than were requested. */
   readonly hadCapacity: boolean
@@ -31,24 +28,17 @@ export class RedeliveryHorizon {
   readonly #horizonByQueue = new Map<number, number>()
   #failedAt: number
 
-  /**
-   * If the response to a receive request is lost, the RocketMQ queue delivers no further messages for a while.
-   * `blockedMsMax` is the upper bound for that time.
-   */
+  /** After a response is lost, a queue delivers no further messages for up to `blockedMsMax`. */
   constructor(blockedMsMax: number, now: number) {
     this.#blockedMsMax = blockedMsMax
     this.#failedAt = now
   }
 
-  /**
-   * Returns the time up to which all given queues have completed their redeliveries, or negative infinity while that
-   * time is unknown for any queue.
-   */
+  /** Returns the horizon of all given queues, or negative infinity while it is unknown for any queue. */
   at(queues: readonly number[]): number {
     return Math.min(...queues.map((queue) => this.#horizonByQueue.get(queue) ?? Number.NEGATIVE_INFINITY)) - unsavedMsMax
   }
 
-  /** Records that a request to the broker has failed. */
   recordFailure(now: number): void {
     this.#failedAt = now
   }

@@ -14,10 +14,10 @@ import { groupOf, toRocketmqMessage } from './message.ts'
 
 const { Code } = definition
 
-/** The maximum number of concurrent requests. A broker refuses a request that has waited in its send queue for 200 ms. */
+/** Concurrent requests are limited, because a broker refuses a request that has waited in its send queue for 200 ms. */
 const callsMax = 16
 
-/** The status codes with which the RocketMQ proxy permanently refuses a message, mapped to Headrace's error codes. */
+/** The status codes with which the proxy permanently refuses a message. */
 const refusals: ReadonlyMap<number | undefined, 'message-too-large' | 'message-invalid'> = new Map([
   [Code.MESSAGE_BODY_TOO_LARGE, 'message-too-large'],
   [Code.MESSAGE_PROPERTIES_TOO_LARGE, 'message-too-large'],

@@ -1,7 +1,7 @@
 /**
- * A running consumer. It holds a lease on the shared partition, which is how the other consumers of the group count it.
- * It also holds its share of the ordered partitions. It periodically queries the number of consumers, releases the
- * partitions that exceed its share, and acquires free partitions up to its share.
+ * A running consumer. It holds a lease on the shared partition, which has the messages without a key. That lease is how
+ * the other consumers of the group count it. It also holds its share of the ordered partitions. It periodically queries
+ * the number of consumers, releases the partitions that exceed its share, and acquires free partitions up to its share.
  *
  * States: running ⇄ paused → draining → ended.
  */
@@ -105,8 +105,8 @@ export class Consumption implements AsyncDisposable {
 
   async #consume(): Promise<void> {
     await this.#repeatUntilClosed(async () => {
-      // Replace a lost lease on the shared partition (the messages without a key) immediately, even if its handlers are still
-      // running. Those messages have no order that two overlapping leases could break.
+      // Replace a lost lease on the shared partition immediately, even if its handlers are still running. Its messages
+      // have no order that two overlapping leases could break.
       const hasShared = [...this.#partitionConsumers].some(({ partition, isLost }) => partition === sharedPartition && !isLost)
       if (!hasShared)
         this.#startPartition(await this.#acquireLease(sharedPartition).catch((error: unknown) => this.#cancelHandoversAndThrow(error)))
@@ -115,7 +115,7 @@ export class Consumption implements AsyncDisposable {
     await this.#lifetime.settled()
   }
 
-  /** Calls `rebalance` periodically until the consumer is closed, and backs off after failures. */
+  /** Backs off after failures. */
   async #repeatUntilClosed(rebalance: () => Promise<void>): Promise<void> {
     const { limits, random, onError } = this.#options
     const { baseMs, maxMs } = engineBackoff(limits)
@@ -136,19 +136,15 @@ export class Consumption implements AsyncDisposable {
   }
 
   /**
-   * Returns the delay until the next rebalance. If the engine can combine simultaneous queries, the consumers align
-   * their timers to save calls. Otherwise the delay is random with the same average, so that two consumers rarely
-   * request the same lease at once.
+   * If the engine can combine simultaneous queries, the consumers align their timers to save calls. Otherwise the delay
+   * is random with the same average, so that two consumers rarely request the same lease at once.
    */
   #nextRebalanceDelayMs(): number {
     const { topic, limits, random } = this.#options
     return topic.sharing === undefined ? limits.shareEveryMs * (0.5 + random() / 2) : untilNextTickMs(limits.shareEveryMs * 0.75)
   }
 
-  /**
-   * Returns the number of consumers and the free partitions. If the engine cannot report which partitions are free,
-   * every partition is treated as possibly free.
-   */
+  /** If the engine cannot report which partitions are free, every partition is treated as possibly free. */
   async #readSharing(): Promise<Sharing> {
     const { topic, group } = this.#options
     return topic.sharing?.(group) ?? { consumers: await topic.consumers(group), free: [...Array(topic.partitions).keys()] }
@@ -168,8 +164,8 @@ export class Consumption implements AsyncDisposable {
     const excess = assignment.excess(inOrder.map(({ partition }) => partition))
     const now = performance.now()
     for (const run of inOrder) run.review(consumers, excess, now)
-    // Request several partition leases at once, up to this consumer's share of the partitions. If another consumer already holds
-    // some of those partitions, request other partitions instead.
+    // Request several leases at once, up to this consumer's share. If another consumer holds a partition, request
+    // another partition instead.
     const first = Math.floor(random() * free.length)
     const untried = new Set([...free.slice(first), ...free.slice(0, first)])
     while (!this.#lifetime.isClosed) {
@@ -189,10 +185,7 @@ export class Consumption implements AsyncDisposable {
     }
   }
 
-  /**
-   * After an engine call has failed, cancels the handovers of partitions to other consumers, and rethrows the error.
-   * This consumer then knows of no other consumer that could take over, so it keeps processing its partitions.
-   */
+  /** After a failed engine call, this consumer knows of no other consumer that could take over, so it keeps its partitions. */
   #cancelHandoversAndThrow(error: unknown): never {
     for (const run of this.#partitionConsumers) run.review(1, [], performance.now())
     throw error
@@ -238,5 +231,5 @@ export class Consumption implements AsyncDisposable {
   }
 }
 
-/** Sorts the shared partition (the messages without a key) after the ordered partitions. */
+/** Sorts the shared partition last. */
 const sortKeyOf = (partition: number): number => (partition === sharedPartition ? Number.POSITIVE_INFINITY : partition)

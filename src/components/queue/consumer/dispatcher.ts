@@ -8,23 +8,19 @@
 import { Deque } from '../../../std/collections/deque.ts'
 import type { Lifetime } from '../../../std/async/lifetime.ts'
 
-/** The result of starting a handler call: the call is still running, it has already finished, or there was no message to handle. */
+/** 'nothing' means that there was no message to handle. */
 export type StartResult = 'running' | 'ended' | 'nothing'
 
-/** A partition whose messages can be passed to the handler. */
 export interface Startable {
   /** Starts one handler call. If the result is 'running', the partition must call `releaseSlot` when the handler call finishes. */
   start(): StartResult
 }
 
-/**
- * The amount of idle time that the rate limiter may make up for with a burst of calls, in milliseconds. Timers are not
- * more precise than this.
- */
+/** The idle time that the rate limiter may make up for with a burst of calls. Timers are not more precise than this. */
 const burstMs = 10
 /**
- * The length of a time slice, in milliseconds. After starting handlers for this long, the dispatcher yields to the
- * event loop, so that lease extensions and acknowledgements can run.
+ * After starting handlers for this long, the dispatcher yields to the event loop, so that lease extensions and
+ * acknowledgements can run.
  */
 const sliceMs = 25
 
@@ -36,7 +32,7 @@ export class Dispatcher {
   #paused = false
   #isDispatching = false
   #hasSuspect = false
-  /** The interval between handler calls that the rate limit requires, in milliseconds. 0 means that there is no rate limit. */
+  /** The interval between calls that the rate limit requires, or 0 without a rate limit. */
   #intervalMs = 0
   #nextCallAt = 0
   #hasTimer = false
@@ -53,15 +49,11 @@ export class Dispatcher {
     return this.#paused
   }
 
-  /**
-   * True if no handler can start regardless of the rate limit, because the consumer is paused or already runs its
-   * maximum number of handlers.
-   */
+  /** True if the consumer is paused or has no free slot. The rate limit does not count. */
   get isBusy(): boolean {
     return this.#paused || this.#freeSlots === 0
   }
 
-  /** Queues a partition that has messages ready for the handler, and starts handlers if possible. */
   markReady(partition: Startable): void {
     if (!this.#enqueued.has(partition)) {
       this.#enqueued.add(partition)
@@ -70,16 +62,12 @@ export class Dispatcher {
     this.#dispatch()
   }
 
-  /** Frees the concurrency slot of a handler call that has finished. */
   releaseSlot(): void {
     this.#freeSlots += 1
     this.#dispatch()
   }
 
-  /**
-   * Returns true if a suspect message (one that repeated process crashes have interrupted) may run now. If another
-   * suspect is running, returns false and calls `retry` when that suspect has finished.
-   */
+  /** Returns false if another suspect is running, and calls `retry` when that suspect has finished. */
   admitSuspect(retry: () => void): boolean {
     const isFree = !this.#hasSuspect
     if (isFree) this.#hasSuspect = true
@@ -89,12 +77,10 @@ export class Dispatcher {
 
   releaseSuspect(): void {
     this.#hasSuspect = false
-    // Wake all waiting suspects (messages that run one at a time after repeated crashes) rather than only the first, because the
-    // consumer may have lost the partition of any of them in the meantime.
+    // Wake all waiting suspects, because the consumer may have lost the partition of any of them in the meantime.
     for (const retry of this.#suspectWaiters.splice(0)) retry()
   }
 
-  /** Limits the number of handler calls per second from now on. */
   setRateLimit(perSecond: number): void {
     this.#intervalMs = 1_000 / perSecond
   }
@@ -109,8 +95,7 @@ export class Dispatcher {
   }
 
   #dispatch(): void {
-    // A handler that is being started may call this method again synchronously. The loop that is already running then picks up
-    // the new work.
+    // A handler that is being started may call this method synchronously. The running loop picks up the work.
     if (this.#isDispatching) return
     this.#isDispatching = true
     try {
@@ -131,11 +116,7 @@ export class Dispatcher {
     }
   }
 
-  /**
-   * Returns true if more handlers may be started before yielding to the event loop. Handlers are started in time
-   * slices. When a slice has run out, a new slice begins immediately if the event loop has run since the old slice
-   * began.
-   */
+  /** When a slice has run out, a new slice begins immediately if the event loop has run since the old slice began. */
   #isInSlice(now: number): boolean {
     if (now < this.#sliceEndsAt) return true
     if (this.#awaitsEventLoop) return false

@@ -2,8 +2,7 @@
  * One call of a message handler, with a timeout. The call's abort signal is created on first access.
  *
  * If the handler times out, its signal is aborted and the call counts as failed. A handler that ignores the signal runs
- * concurrently with the next attempt. If the handler writes through an inbox, which applies each message to a database
- * exactly once, its late writes are refused.
+ * concurrently with the next attempt. If the handler writes through an inbox, its late writes are refused.
  */
 import { ioTimeout } from '../../../std/async/io-timeout.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -19,10 +18,7 @@ export class HandlerCall {
   readonly #leaseLost: AbortSignal
   readonly #engineLifetime: Lifetime
   #controller: AbortController | null = null
-  /**
-   * The timeout error, once the call has timed out. It is stored so that a signal that is created later is also aborted
-   * with this error.
-   */
+  /** Stored so that a signal that is created after the timeout is aborted too. */
   #timeoutError: HeadraceError | null = null
   #hasEnded = false
 
@@ -48,14 +44,13 @@ export class HandlerCall {
     return this.#hasEnded || this.#timeoutError !== null || this.#leaseLost.aborted
   }
 
-  /** Records that the handler has returned or thrown. */
   end(): void {
     this.#hasEnded = true
   }
 
   /**
-   * Resolves with the handler's result. Rejects with the handler's error, or with 'handler-timeout'. If the partition's
-   * lease is lost, only the signal is aborted, and the handler is expected to stop by itself.
+   * Rejects with the handler's error, or with 'handler-timeout'. If the lease is lost, only the signal is aborted, and
+   * the handler is expected to stop by itself.
    */
   withTimeout(running: Promise<unknown>): Promise<unknown> {
     return withCancellation(
@@ -68,8 +63,7 @@ export class HandlerCall {
   #startTimeout(onTimeout: () => void): () => void {
     let unregister: (() => void) | undefined
     const onLeaseLost = (): void => {
-      // Cancel the timer when the engine closes, so that a handler that never finishes does not keep the process alive after the
-      // queue is closed.
+      // A handler that never finishes must not keep the process alive after the engine is closed.
       unregister = this.#engineLifetime.onClose(cancelTimeout)
       this.#controller?.abort(this.#leaseLost.reason)
     }
@@ -96,7 +90,6 @@ export class HandlerCall {
   }
 }
 
-/** The message object that is passed to a handler. */
 export class HandlerDelivery implements Delivery {
   readonly topic: string
   readonly group: string
@@ -132,12 +125,12 @@ export class HandlerDelivery implements Delivery {
     this.#statusWriter = statusWriter
   }
 
-  /** Records that an earlier attempt has already processed this message, so that the result of that attempt is not overwritten. */
+  /** An earlier attempt has already processed this message, and its result must not be overwritten. */
   static markAlreadyDone(delivery: Delivery): void {
     if (#statusWriter in delivery && delivery.#statusWriter !== null) delivery.#statusWriter.wasDone = true
   }
 
-  /** The function that reports progress. It is created on access, and still works after it has been destructured from the delivery. */
+  /** Created on access, and still works after it has been destructured from the delivery. */
   get progress(): (value: unknown) => void {
     const statusWriter = this.#statusWriter
     const call = this.#call

@@ -12,10 +12,7 @@ export class Unprocessable extends Error {
   }
 }
 
-/**
- * The errors that an inbox (which deduplicates messages in the handler's database) threw because that database was
- * unavailable or full. Such an error does not count as an attempt for the message.
- */
+/** The errors that an inbox threw because its database was unavailable or full. They do not count as attempts. */
 export const outageErrors = new WeakSet<HeadraceError>()
 
 export function deathReasonOf(error: unknown, attempts: number): DeathReason {
@@ -23,10 +20,7 @@ export function deathReasonOf(error: unknown, attempts: number): DeathReason {
   return { code, message: errorMessage(error, reasonCharactersMax), attempts }
 }
 
-/**
- * Passes an error to the user's `onError` callback, or emits a process warning if there is no callback. If the callback
- * throws, only a warning is emitted, so that a logging failure never blocks a message.
- */
+/** Emits a process warning if there is no callback, or if the callback throws. A logging failure must never block a message. */
 export function notifyError(onError: ((error: HeadraceError) => void) | undefined, error: HeadraceError): void {
   const warn = (thrown: unknown): void => process.emitWarning(`onError of a queue failed: ${escapeForDisplay(errorMessage(thrown))}`)
   try {

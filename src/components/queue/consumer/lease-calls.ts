@@ -27,21 +27,14 @@ export interface LeaseCallsOptions {
   readonly onError?: (error: HeadraceError) => void
 }
 
-/**
- * How long the attempt counts of failed messages are collected before they are recorded together, in milliseconds. One
- * `record` call costs the engine as much as many messages do.
- */
+/** Attempt counts are collected for this long, because one `record` call costs the engine as much as many messages do. */
 const recordBatchMs = 50
-/** The maximum number of retries of an acknowledgement while the consumer is draining. */
 const drainAttemptsMax = 3
-/** The upper limits for the backoff after a failed engine call, in milliseconds: one for the first delay, and one for all delays. */
+/** The upper limits of the backoff after a failed engine call. */
 const firstPauseMsMax = 100
 const pauseMsMax = 10_000
 
-/**
- * Returns the backoff settings for failed engine calls. The retry delays that are configured for messages may be hours
- * long, so they can only shorten this backoff, never lengthen it.
- */
+/** The retry delays of messages may be hours long, so they can only shorten this backoff, never lengthen it. */
 export function engineBackoff({ retryBaseMs, retryMaxMs, leaseTtlMs }: ConsumerLimits): {
   readonly baseMs: number
   readonly maxMs: number
@@ -51,7 +44,6 @@ export function engineBackoff({ retryBaseMs, retryMaxMs, leaseTtlMs }: ConsumerL
 
 export class LeaseCalls {
   readonly #options: LeaseCallsOptions
-  /** The messages that were handled but are not yet acknowledged. */
   #unacknowledged: MessagePosition[] = []
   readonly #acknowledgements = new Coalescer(() => this.#flushAcknowledgements())
   /**
@@ -59,13 +51,9 @@ export class LeaseCalls {
    * then makes no further attempts.
    */
   #hasGivenUp = false
-  /** The failed messages whose attempt counts are not yet recorded in the engine. */
   #unrecorded: Tried[] = []
   #recording: Promise<boolean> = Promise.resolve(true)
-  /**
-   * Tracks the writes to the queue engine that are in flight, such as those that store the attempt counts of messages.
-   * Several writes may be in flight at once.
-   */
+  /** Several writes may be in flight at once. `settled` waits for all of them. */
   readonly #pendingWrites = new Lifetime()
   #reportedCode: string | null = null
 
@@ -73,7 +61,7 @@ export class LeaseCalls {
     this.#options = options
   }
 
-  /** Handles the error of a failed engine call. Returns false if the error means that the lease has ended. */
+  /** Returns false if the error means that the lease has ended. */
   handleError(error: unknown): boolean {
     if (isLeaseEndedError(error)) {
       this.#options.onLost()
@@ -90,8 +78,8 @@ export class LeaseCalls {
   }
 
   /**
-   * Retries an engine call until it succeeds. Returns false if the call returns false, if the lease has ended, or if
-   * the engine is unavailable while the consumer is draining. In these cases, the message will be redelivered.
+   * Returns false if the call returns false, if the lease has ended, or if the engine is unavailable while the consumer
+   * is draining. In these cases, the message will be redelivered.
    */
   async retry(call: () => Promise<unknown>): Promise<boolean> {
     const { limits, random, stop, lost } = this.#options
@@ -112,10 +100,7 @@ export class LeaseCalls {
     }
   }
 
-  /**
-   * Waits for the backoff delay after the given number of consecutive failures. The wait ends early when the consumer
-   * begins to drain. If the consumer is already draining, the wait ends early when the lease is lost.
-   */
+  /** The wait ends early when the consumer begins to drain or, if it is already draining, when the lease is lost. */
   backOff(failures: number): Promise<void> {
     const { limits, random, stop, lost } = this.#options
     const { baseMs, maxMs } = engineBackoff(limits)
@@ -123,9 +108,8 @@ export class LeaseCalls {
   }
 
   /**
-   * Records the attempt counts of a message, batched with other messages that fail at about the same time. Like
-   * `retry`, returns false if they could not be stored, for example because the lease has ended. The message will then
-   * be redelivered.
+   * Records the attempt counts of a message, together with other messages that fail at about the same time. Returns
+   * false in the same cases as `retry`.
    */
   record(failure: Tried): Promise<boolean> {
     this.#unrecorded.push(failure)
@@ -141,7 +125,6 @@ export class LeaseCalls {
     return this.retry(() => lease.record(failed))
   }
 
-  /** Registers a pending engine write, so that `settled` also waits for it. */
   track(work: Promise<void>): Promise<void> {
     return this.#pendingWrites.track(work)
   }
@@ -152,12 +135,12 @@ export class LeaseCalls {
     this.#acknowledgements.trigger()
   }
 
-  /** Resolves when the messages that were handled so far are acknowledged, or when their acknowledgement has been abandoned. */
+  /** Resolves when the messages that were handled so far are acknowledged, or their acknowledgement is abandoned. */
   flush(): Promise<void> {
     return this.#acknowledgements.run()
   }
 
-  /** Resolves when all handled messages are acknowledged and all failed attempts are recorded, or when those writes have been abandoned. */
+  /** Resolves when all acknowledgements and attempt counts are written, or those writes have been abandoned. */
   async settled(): Promise<void> {
     await Promise.all([this.#acknowledgements.settled(), this.#pendingWrites.settled()])
   }

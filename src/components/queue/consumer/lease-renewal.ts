@@ -4,10 +4,7 @@ import { Lifetime } from '../../../std/async/lifetime.ts'
 import { untilNextTickMs } from '../../../std/async/aligned-timer.ts'
 import { type QueueLease, sharedPartition } from '../contract.ts'
 
-/**
- * Returns true if an error from a call on a lease means that the lease has ended. After any other error, the call may
- * be retried under the same lease.
- */
+/** After any other error, the call may be retried under the same lease. */
 export function isLeaseEndedError(error: unknown): boolean {
   return HeadraceError.is(error) && ['lease-lost', 'fenced', 'queue-closed'].includes(error.code)
 }
@@ -20,10 +17,7 @@ export function isFenced(error: unknown, epoch: number): error is HeadraceError 
   return HeadraceError.is(error) && error.code === 'fenced' && error.details?.['token'] === epoch
 }
 
-/**
- * The delay before a failed lease renewal is retried, in milliseconds. It applies while fetched messages are held back
- * until the engine confirms that the lease is still held.
- */
+/** The delay before a failed renewal is retried, while fetched messages wait for the lease to be confirmed. */
 const renewRetryMs = 200
 
 export interface LeaseRenewal {
@@ -53,15 +47,9 @@ export interface LeaseRenewal {
 export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () => void, onHeld: () => void = () => {}): LeaseRenewal {
   const isOrdered = lease.partition !== sharedPartition
   const intervalMs = ttlMs / 3
-  /**
-   * The time at which the latest successful renewal request was sent. Before the first renewal, it is the time at which
-   * the lease was received.
-   */
+  /** The time at which the latest successful renewal was sent, or at which the lease was received. */
   let renewedAt = performance.now()
-  /**
-   * The time of the last lease renewal, like `renewedAt`, but on the wall clock, because the monotonic clock does not
-   * advance while the machine sleeps.
-   */
+  /** Like `renewedAt`, but on the wall clock. The monotonic clock does not advance while the machine sleeps. */
   let renewedAtWall = Date.now()
   /**
    * A lease on an ordered partition is not trusted until the engine has confirmed it again. If the process was paused,
@@ -101,16 +89,13 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
     )
   }
   /**
-   * Returns true if the wall clock suggests that the machine slept for longer than the lease lasts. A clock adjustment
-   * has the same symptom, so this only triggers a check with the engine, and never marks the lease as lost.
+   * A clock adjustment has the same symptom as sleep, so this only triggers a check with the engine, and never marks
+   * the lease as lost.
    */
   const mayHaveSlept = (): boolean => isOrdered && Date.now() - renewedAtWall > ttlMs
   let lastTickAt = renewedAt
   let resumedAt = Number.NEGATIVE_INFINITY
-  /**
-   * Returns true if the last timer tick was so long ago that the process must have been paused. Responses from the
-   * engine may then have arrived without being read yet.
-   */
+  /** After a pause of the process, responses from the engine may have arrived without being read yet. */
   const hasPaused = (now: number): boolean => now - lastTickAt > intervalMs * 1.5
   const isExpired = (now: number): boolean => !hasPaused(now) && now - resumedAt >= intervalMs && isRenewalOverdue()
   /**
@@ -126,8 +111,8 @@ export function startLeaseRenewal(lease: QueueLease, ttlMs: number, onLost: () =
   const tick = (): void => {
     lifetime.after(untilNextTickMs(intervalMs), 'busy', tick)
     const now = performance.now()
-    // Remember when the process resumed from a pause, so that the lease is not treated as expired straight away. The next tick of
-    // the lease renewal timer may follow immediately, before the engine has had time to respond.
+    // The lease must not be treated as expired straight after a pause. The next tick may follow immediately, before the
+    // engine has had time to respond.
     if (hasPaused(now)) resumedAt = now
     lastTickAt = now
     if (mayHaveSlept()) isConfirmed = false

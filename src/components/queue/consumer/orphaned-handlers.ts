@@ -25,10 +25,7 @@ export class OrphanedHandlers {
     detach(ended)
   }
 
-  /**
-   * Returns true if these messages must wait because a handler from an earlier, lost lease is still running for their
-   * key. In that case, `resume` is called when that handler has finished.
-   */
+  /** Returns true if an orphan is running for the key of these messages, and calls `resume` when it has finished. */
   deferIfRunning({ items }: KeyBatch, resume: () => void): boolean {
     const call = items[0] === undefined ? undefined : this.#calls.get(partitionedKeyOf(items[0].message))
     detach(call?.then(resume))

@@ -17,17 +17,13 @@ export class PartitionAssignment {
     this.#firstRemainder = this.#perConsumer * consumers
   }
 
-  /** Returns true if a consumer that holds the partitions in `held` may also acquire `partition`. */
   allows(held: readonly number[], partition: number): boolean {
     const isRemainder = partition >= this.#firstRemainder
     const sameKind = held.filter((each) => each !== sharedPartition && each >= this.#firstRemainder === isRemainder)
     return sameKind.length < (isRemainder ? 1 : this.#perConsumer)
   }
 
-  /**
-   * Returns the held partitions that exceed the consumer's share and must be released. Partitions that come earlier in
-   * `held` are kept in preference to later partitions.
-   */
+  /** Returns the partitions that must be released. Those that come earlier in `held` are kept first. */
   excess(held: readonly number[]): number[] {
     const retained: number[] = []
     const surplus: number[] = []

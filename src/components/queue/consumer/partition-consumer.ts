@@ -45,14 +45,13 @@ export class PartitionConsumer implements Startable {
   readonly #options: PartitionConsumerOptions
   readonly #queues = new PerKeyQueues()
   readonly #prefetcher: Prefetcher
-  /** A cancellation scope that ends when the consumer stops fetching messages and starting handlers for this partition. */
+  /** Ends when the partition stops fetching messages and starting handlers. */
   readonly #fetchLifetime = new Lifetime()
-  /** This `Lifetime` object is closed when the consumer loses its lease on the partition. */
   readonly #leaseLifetime = new Lifetime(partitionLostError)
   readonly #running = new Map<Promise<void>, readonly KeyBatch[]>()
   readonly #calls: LeaseCalls
   readonly #renewal: LeaseRenewal
-  /** The number of attempts that failed because the inbox's database was unavailable, since the last successfully handled message. */
+  /** The attempts that failed because the inbox's database was unavailable, since the last success. */
   #outageAttempts = 0
   readonly #handover = new PartitionHandover({
     runningCalls: () => [...this.#running.keys()],
@@ -82,7 +81,7 @@ export class PartitionConsumer implements Startable {
     return this.#leaseLifetime.isClosed
   }
 
-  /** If the consumer holds too many partitions, it first releases the partitions for which this number is highest. */
+  /** A consumer with too many partitions first releases those for which this number is highest. */
   get releasePriority(): number {
     if (this.isStopped || this.#handover.isDraining) return 1
     return this.#handover.isPostponed ? -1 : 0
@@ -105,10 +104,7 @@ export class PartitionConsumer implements Startable {
     }
   }
 
-  /**
-   * Consumes the partition, and resolves after the lease has been released. A lost lease is also released, because it
-   * may still block other consumers.
-   */
+  /** Resolves after the lease has been released. A lost lease is released too, because it may still block others. */
   async run(): Promise<void> {
     this.#publishEvent('leased', 0, null)
     try {
@@ -121,7 +117,7 @@ export class PartitionConsumer implements Startable {
     }
   }
 
-  /** Resolves when all of this partition's handlers have finished. Call this only after the partition has stopped. */
+  /** Call this only after the partition has stopped. */
   async waitForHandlers(): Promise<void> {
     await Promise.all(this.#running.keys())
   }
@@ -137,22 +133,18 @@ export class PartitionConsumer implements Startable {
     this.#markLost()
   }
 
-  /**
-   * Updates prefetching, and the handover of this partition to another consumer. It is called periodically with the
-   * number of consumers in the group, and with the partitions that exceed this consumer's share.
-   */
+  /** Called periodically with the number of consumers in the group, and the partitions above this consumer's share. */
   review(consumers: number, excess: readonly number[], now: number): void {
     this.#prefetcher.review(consumers, now)
     this.#handover.review(excess.includes(this.partition), now)
     if (excess.length === 0) this.#handover.resetBackoff()
   }
 
-  /** Aborts the pending fetch. It is called when the consumer is paused. */
+  /** Called when the consumer is paused. */
   interruptFetch(): void {
     this.#prefetcher.interrupt()
   }
 
-  /** Continues fetching after the consumer was paused. */
   resumeFetching(): void {
     this.#prefetcher.refill()
   }
@@ -178,7 +170,7 @@ export class PartitionConsumer implements Startable {
     return 'running'
   }
 
-  /** Starts a handler in the concurrency slot that was reserved during a fetch, or releases the slot if no handler can start. */
+  /** Starts a handler in the slot that was reserved during a fetch, or releases the slot. */
   readonly #startReserved = (): void => {
     const { dispatcher } = this.#options
     if (dispatcher.paused || !this.#queues.hasReady || this.start() !== 'running') dispatcher.releaseSlot()
@@ -189,15 +181,11 @@ export class PartitionConsumer implements Startable {
     return this.#options.lease.partition === sharedPartition
   }
 
-  /** True if no more messages are fetched from this partition. */
   get isStopped(): boolean {
     return this.#fetchLifetime.isClosed
   }
 
-  /**
-   * Waits for the running message handlers. If the partition's lease is lost, the wait is limited to `leaseTtlMs`, the
-   * same time after which the lease of a dead consumer expires.
-   */
+  /** If the lease is lost, the wait is limited to `leaseTtlMs`, after which a dead consumer's lease expires too. */
   async #drain(): Promise<void> {
     const { limits, engineLifetime, orphans } = this.#options
     const drained = deferred<void>()
@@ -225,10 +213,7 @@ export class PartitionConsumer implements Startable {
     this.#options.dispatcher.markReady(this)
   }
 
-  /**
-   * Handles the given messages. Returns null if the handling finished synchronously, so that a synchronous handler does
-   * not cost a promise.
-   */
+  /** Returns null if the handling finished synchronously, so that a synchronous handler does not cost a promise. */
   #handle(taken: readonly KeyBatch[]): Promise<void> | null {
     const items = itemsOf(taken)
     const [first] = items as [QueuedItem]
@@ -279,10 +264,7 @@ export class PartitionConsumer implements Startable {
     }
   }
 
-  /**
-   * Completes messages whose handler has succeeded. Returns a promise for storing their results, or null if none of the
-   * messages is tracked.
-   */
+  /** Returns a promise for storing the results, or null if none of the messages is tracked. */
   #onHandled(call: HandlerCall, taken: readonly KeyBatch[], items: readonly QueuedItem[], result: unknown): Promise<void> | null {
     call.end()
     this.#outageAttempts = 0
@@ -294,7 +276,7 @@ export class PartitionConsumer implements Startable {
   }
 
   async #reportResult(taken: readonly KeyBatch[], items: readonly QueuedItem[], result: unknown): Promise<void> {
-    // If the handler processes several messages per call, its return value is not stored as the result of any of these messages.
+    // The return value of a handler for several messages is not the result of any of them.
     const messageResult = this.#options.limits.batch === 1 ? result : undefined
     const reportDone = (): Promise<unknown> =>
       Promise.all(items.map(async ({ statusWriter, crashes }) => statusWriter?.writeDone(messageResult, crashes > 0)))
@@ -341,24 +323,19 @@ export class PartitionConsumer implements Startable {
   }
 
   /**
-   * Backs off while the database of the consumer's inbox (its table of processed message ids) is unavailable, and then
-   * retries the messages. The handler's concurrency slot stays occupied during the backoff. Otherwise, the whole
-   * backlog would be attempted against the unavailable database.
+   * Backs off while the inbox's database is unavailable, and then retries the messages. The handler's slot stays
+   * occupied. Otherwise, the whole backlog would be attempted against the unavailable database.
    */
   async #waitForDatabase(taken: readonly KeyBatch[], error: HeadraceError): Promise<void> {
     if (this.#outageAttempts === 0) this.#options.onError(error)
     if (!this.isStopped) await this.#calls.backOff(this.#outageAttempts++)
     for (const each of taken) this.#queues.putBack(each)
-    // Return the messages that have waited too long for a handler to the engine now. The periodic check for such messages
-    // (`review`) would never find them waiting, because their next attempt would start immediately.
+    // Return overdue messages now. `review` would never find them waiting, because their next attempt would start immediately.
     if (!this.isStopped) this.#prefetcher.putBackOverdue()
     this.#options.dispatcher.markReady(this)
   }
 
-  /**
-   * Records the attempt counts of a message in the engine. Returns false if the engine had to requeue the message to do
-   * so, in which case the message will be redelivered.
-   */
+  /** Returns false if the engine had to requeue the message to record its attempts. It is then redelivered. */
   async #recordAttempts(taken: KeyBatch, item: QueuedItem, counts: Tries): Promise<boolean> {
     const isRetained = await this.#options.lease.record([{ message: item.message, ...counts }])
     Object.assign(item, counts, { interrupted: false })
@@ -389,7 +366,6 @@ export class PartitionConsumer implements Startable {
     this.#removeFromQueues(taken)
   }
 
-  /** Removes finished messages from memory, so that the next messages with the same keys can be handled. */
   #removeFromQueues(taken: readonly KeyBatch[]): void {
     const count = taken.reduce((sum, { items }) => sum + items.length, 0)
     for (const each of taken) this.#queues.finish(each)

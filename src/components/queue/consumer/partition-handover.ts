@@ -12,7 +12,6 @@
 import { detach } from '../../../std/async/detach.ts'
 
 export interface HandoverHost {
-  /** Returns the partition's handler calls that are currently running. */
   runningCalls(): readonly Promise<void>[]
   hasReady(): boolean
   /** Returns true if the consumer cannot start another handler. */
@@ -21,12 +20,9 @@ export interface HandoverHost {
   stop(): void
 }
 
-/** How long the first attempt to hand over a partition may block other keys while it waits for running handlers, in milliseconds. */
+/** The first drain timeout. */
 const drainMsMax = 1_000
-/**
- * How long the first attempt to hand a partition over to another consumer may wait for running handlers, in
- * milliseconds. It replaces `drainMsMax` when this consumer has no capacity to start another handler.
- */
+/** The first drain timeout of a consumer without a free handler slot. */
 const busyDrainMsMax = 5_000
 
 export class PartitionHandover {
@@ -47,11 +43,7 @@ export class PartitionHandover {
     return this.#isPostponed
   }
 
-  /**
-   * Starts, completes, postpones or cancels the handover of the partition to another consumer. It is called
-   * periodically. `isExcess` is true if the partition's current consumer must give it up, because that consumer holds
-   * more than its share of the partitions.
-   */
+  /** Called periodically. `isExcess` is true if the partition exceeds this consumer's share. */
   review(isExcess: boolean, now: number): void {
     if (!isExcess || this.#isPostponed) return this.#cancel()
     this.#drainingSince ??= now
@@ -69,10 +61,7 @@ export class PartitionHandover {
     this.#cancel()
   }
 
-  /**
-   * Resets the drain timeout to its shortest value. This timeout is how long the handover of a partition to another
-   * consumer waits for running handlers. Called when this consumer holds no more than its share of the partitions.
-   */
+  /** Resets the drain timeout. Called when this consumer holds no more than its share. */
   resetBackoff(): void {
     this.#postponements = 0
   }

@@ -28,10 +28,7 @@ export interface PartitionConsumerOptions {
   readonly counts: ConsumerCounts
   readonly orphans: OrphanedHandlers
   readonly random: () => number
-  /**
-   * A scope for timers, which ends when the queue engine has been closed. The consumer's timers are useless after that,
-   * so they are cancelled when this scope ends.
-   */
+  /** Ends when the engine has been closed, and cancels the consumer's timers. */
   readonly engineLifetime: Lifetime
   readonly onError: (error: HeadraceError) => void
 }

@@ -1,7 +1,6 @@
 /**
- * Holds a partition's messages that are waiting for the handler, in one queue per key.
- * The messages of a queue are handled in order, and different queues are handled concurrently. Each message without a key
- * gets a separate queue.
+ * Holds a partition's messages that are waiting for the handler, in one queue per key. A queue's messages are handled
+ * in order, and different queues are handled concurrently. Each message without a key gets a separate queue.
  *
  * The states of a queue are ready → running → ready …, or running → waiting → ready if its first message failed. A
  * waiting queue does not block other queues. The messages in waiting queues are *parked*, and are counted separately.
@@ -17,20 +16,15 @@ import type { StatusWriter } from '../status/status-writer.ts'
 export interface QueuedItem {
   readonly message: QueueMessage
   readonly value: unknown
-  /** The reason why the message is malformed and cannot be handled, or null if the message is valid. */
+  /** The reason why the message cannot be handled, or null if it is valid. */
   readonly malformed: string | null
-  /** The number of attempts that failed, or during which the process died. */
   attempts: number
-  /** The number of attempts to handle the message during which the consumer's process died. */
   crashes: number
-  /** True if the process may have died during the last attempt. That crash must be recorded before the next attempt begins. */
+  /** True if the process may have died during the last attempt. That crash must be recorded before the next attempt. */
   interrupted: boolean
-  /**
-   * True if the handler failed on a group of messages that included this message. All further attempts pass this
-   * message to the handler alone.
-   */
+  /** True if the handler failed on a batch with this message. All further attempts pass the message alone. */
   isIsolated: boolean
-  /** Writes the status of the message. Null if the message is not tracked. */
+  /** Null if the message is not tracked. */
   readonly statusWriter: StatusWriter | null
 }
 
@@ -41,7 +35,7 @@ export function queuedItemOf(message: QueueMessage, statusWriter: StatusWriter |
   return { message, value, malformed, attempts, crashes, interrupted, isIsolated: false, statusWriter }
 }
 
-/** Returns the attempt and crash counts of a message, including an interrupted attempt that is not recorded yet. */
+/** Includes an interrupted attempt that is not recorded yet. */
 export function attemptCountsOf({ attempts, crashes, interrupted }: QueuedItem): Tries {
   const died = interrupted ? 1 : 0
   return { attempts: attempts + died, crashes: crashes + died }
@@ -64,14 +58,10 @@ export function itemsOf(taken: readonly KeyBatch[]): readonly QueuedItem[] {
   return taken.length === 1 && first !== undefined ? first.items : taken.flatMap(({ items }) => items)
 }
 
-/** Returns true if the message must be passed to the handler alone rather than in a batch. */
 const mustRunAlone = ({ isIsolated, interrupted, attempts, crashes, malformed }: QueuedItem): boolean =>
   isIsolated || interrupted || attempts > 0 || crashes > 0 || malformed !== null
 
-/**
- * The maximum number of message keys that are remembered as having failed. The messages of such a key are passed to the
- * handler one at a time. Above this limit, the oldest key is forgotten, and may then fail one more batch of messages.
- */
+/** Above this limit, the oldest suspect key is forgotten, and may then fail one more batch. */
 const suspectsMax = 10_000
 
 export class PerKeyQueues {
@@ -82,7 +72,7 @@ export class PerKeyQueues {
   #parked = 0
   #bodyCharacters = 0
 
-  /** The number of messages that are waiting for the handler or being handled, excluding those that wait for a retry of their key. */
+  /** The number of messages that are waiting for the handler or being handled, without the parked messages. */
   get held(): number {
     return this.#held - this.#parked
   }
@@ -91,7 +81,6 @@ export class PerKeyQueues {
     return this.#parked
   }
 
-  /** The total length of the bodies of all messages in memory, in characters. */
   get bodyCharacters(): number {
     return this.#bodyCharacters
   }
@@ -117,7 +106,7 @@ export class PerKeyQueues {
     if (existing.state === 'waiting') this.#parked += 1
   }
 
-  /** Takes up to `max` messages for one handler call. The messages may have several keys, and the messages of each key are in order. */
+  /** Takes up to `max` messages for one handler call. They may have several keys. */
   take(max: number): KeyBatch[] {
     const taken: KeyBatch[] = []
     for (let count = 0; count < max;) {
@@ -142,7 +131,7 @@ export class PerKeyQueues {
     return taken
   }
 
-  /** Removes finished messages from their key's in-memory queue. Returns true if that queue has more messages. */
+  /** Returns true if the key has more messages. */
   finish({ queue, items }: KeyBatch): boolean {
     this.#held -= items.length
     for (const { message } of items) this.#bodyCharacters -= message.body.length
@@ -156,13 +145,13 @@ export class PerKeyQueues {
     return true
   }
 
-  /** Returns the messages to the front of their key's in-memory queue, and makes that queue ready for the handler immediately. */
+  /** Returns the messages to the front of their queue, which is ready immediately. */
   putBack({ queue, items }: KeyBatch): void {
     for (const item of items.reverse()) queue.items.unshift(item)
     this.#markReady(queue)
   }
 
-  /** Returns the messages to the front of their key's in-memory queue, and blocks that queue until `resume` is called. */
+  /** Returns the messages to the front of their queue, which waits until `resume` is called. */
   park({ queue, items }: KeyBatch): void {
     this.#suspectKeys.add(queue.key)
     if (this.#suspectKeys.size > suspectsMax) this.#suspectKeys.delete(this.#suspectKeys.values().next().value as string)

@@ -14,12 +14,9 @@
 
 /** The weight of the newest measurement in the moving averages. */
 const smoothingWeight = 0.2
-/** The minimum interval over which the rate of handled messages is measured, in milliseconds. */
+/** The minimum interval over which the rate of handled messages is measured. */
 const sampleMs = 20
-/**
- * The prefetch size is increased when handlers run out of messages. It then shrinks by this factor after each fetch
- * that returns while the handlers are still busy.
- */
+/** An increased size shrinks by this factor after each fetch that returns while the handlers are still busy. */
 const decay = 0.95
 
 export interface PrefetchBounds {
@@ -48,13 +45,12 @@ export class PrefetchTuner {
     return Math.min(this.#bounds.max, Math.max(this.#littlesLawSize, Math.ceil(this.#boostedSize)))
   }
 
-  /** Records the duration of a fetch that returned messages. `wasStarved` is true if the handlers had run out of messages by then. */
+  /** Called for a fetch that returned messages. `wasStarved` is true if the handlers had run out of messages. */
   recordTake(ms: number, wasStarved: boolean): void {
     this.#takeMs += (ms - this.#takeMs) * smoothingWeight
     this.#boostedSize = wasStarved ? this.size * 2 : this.#boostedSize * decay
   }
 
-  /** Records that `count` messages were handled, and updates the measured rate. */
   recordHandled(count: number, now: number): void {
     this.#handledInSample += count
     const ms = now - this.#sampleStartedAt

@@ -28,28 +28,20 @@ export interface PrefetcherOptions {
   readonly stop: AbortSignal
 }
 
-/**
- * The longest time that one fetch waits for messages before it is repeated, in milliseconds, and the maximum number of
- * messages per fetch.
- */
+/** The longest time that one fetch waits for messages before it is repeated. */
 const takeWaitMs = 5_000
 const takeMessagesMax = 5_000
 /**
- * How long a fetch waits for messages while the partition is idle, in milliseconds. Idle means that the previous fetch
- * was empty and no messages are in memory. The wait is long because every fetch puts load on the engine, and a new
- * fetch would only request the same number of messages again.
+ * The wait of a fetch if the previous fetch was empty and no messages are in memory. It is long because every fetch
+ * puts load on the engine, and a new fetch would only request the same number of messages again.
  */
 const idleWaitMs = 3_600_000
 /**
- * How long the consumer may make no progress before the prefetcher reacts, in milliseconds. Messages without a key that
- * wait this long for a handler are returned to the engine. A prefetch buffer that stays full for this long may be
- * enlarged.
+ * Messages without a key that wait this long for a handler are returned to the engine. A buffer that stays full for
+ * this long may be enlarged.
  */
 const stallMs = 500
-/**
- * In on-demand mode, a message is fetched only when a handler can start. If a handler becomes free again within this
- * many milliseconds after such a fetch, the consumer returns to prefetching.
- */
+/** On-demand mode ends if a handler becomes free again within this time after a fetch. */
 const quickHandlerMs = 100
 
 export class Prefetcher {
@@ -58,21 +50,14 @@ export class Prefetcher {
   readonly #isShared: boolean
   readonly #prefetchMin: number
   readonly #wakeup = new Wakeup()
-  /** The time at which the fetch loop began to wait for buffer space, or null while it is not waiting. */
+  /** Null while the fetch loop is not waiting for buffer space. */
   #waitingSince: number | null = null
-  /** Aborts the fetch that is currently waiting for messages. */
   #takeController = new AbortController()
-  /**
-   * The enlarged size of the prefetch buffer, in messages. It applies if keys with slow handlers require a larger
-   * buffer than the automatically tuned size.
-   */
+  /** The size of the enlarged buffer, in messages. It applies if it exceeds the tuned size. */
   #widenedSize = 0
-  /** The time at which messages were first seen waiting for a handler. It is reset to null whenever a handler starts. */
+  /** The time at which messages were first seen waiting for a handler. Reset whenever a handler starts. */
   #unservedSince: number | null = null
-  /**
-   * The time at which the prefetcher began to wait for a free handler slot. Set only in on-demand mode, in which it
-   * fetches only after reserving a slot. Null during normal prefetching.
-   */
+  /** The time at which the prefetcher began to wait for a handler slot. Null outside on-demand mode. */
   #onDemandSince: number | null = null
   /** Releases the handler slot that is reserved for the next fetch. Null if no slot is reserved. */
   #releaseReservation: (() => void) | null = null
@@ -81,8 +66,8 @@ export class Prefetcher {
     const { lease, limits, prefetch } = options
     this.#options = options
     this.#isShared = lease.partition === sharedPartition
-    // Other consumers cannot handle messages that this consumer has prefetched. So for messages without a key, the minimum
-    // prefetch is only the number of messages that can be handled immediately.
+    // Other consumers cannot handle prefetched messages. So for messages without a key, the minimum is only the number
+    // that can be handled immediately.
     const factor = this.#isShared ? 1 : 2
     this.#prefetchMin = Math.min(limits.prefetchMax, Math.max(limits.concurrency, limits.batch) * factor)
     this.tuner = new PrefetchTuner({ min: this.#prefetchMin, max: limits.prefetchMax }, prefetch, performance.now())
@@ -113,9 +98,8 @@ export class Prefetcher {
           waitMs,
           signal: this.#takeController.signal,
         })
-        // Record how long the fetch took, and whether the handlers ran out of messages during it. Do so only if the previous
-        // fetch returned as many messages as it requested. Otherwise this fetch may have waited for new messages to be published,
-        // which would distort both measurements.
+        // Measure only if the previous fetch was full. Otherwise this fetch may have waited for new messages to be
+        // published, which would distort both measurements.
         if (wasFull && messages.length > 0) this.tuner.recordTake(performance.now() - start, queues.held === 0)
         wasFull = messages.length === capacity && !isReserved
         isIdle = messages.length === 0 && queues.held === 0
@@ -130,17 +114,13 @@ export class Prefetcher {
     this.#endReservation(false)
   }
 
-  /** Aborts the fetch that is currently waiting for messages. */
   interrupt(): void {
     if (this.#options.stop.aborted) return
     this.#takeController.abort(null)
     this.#takeController = new AbortController()
   }
 
-  /**
-   * If necessary, enlarges the prefetch buffer, or gives prefetched messages back to the queue engine because no
-   * handler is free for them. It is called periodically with the number of consumers in the group.
-   */
+  /** Called periodically with the number of consumers in the group. May enlarge the buffer, or return messages. */
   review(consumers: number, now: number): void {
     if (this.#options.stop.aborted) return
     if (!this.#isShared) return this.#widen(now)
@@ -153,15 +133,14 @@ export class Prefetcher {
     if (overdue > 0) this.#putBackWaiting(({ message }) => message.position <= overdue)
   }
 
-  /** Records that the handling of a message has started. It is called for every message. */
+  /** Called whenever the handling of a message starts. */
   markServed(): void {
     this.#unservedSince = null
   }
 
   /**
-   * Called when the consumer has capacity for another handler call and no message is ready. Returns true if that
-   * capacity must stay reserved for the next fetch, because messages are fetched on demand instead of prefetched. In
-   * that case, `release` is called after the fetch.
+   * Called when a handler slot is free and no message is ready. Returns true in on-demand mode, in which the slot stays
+   * reserved for the next fetch. `release` is then called after the fetch.
    */
   reserve(release: () => void): boolean {
     if (this.#onDemandSince === null || this.#releaseReservation !== null) return false
@@ -171,10 +150,7 @@ export class Prefetcher {
     return this.#releaseReservation !== null
   }
 
-  /**
-   * Wakes the fetch loop if it is waiting for buffer space or for the consumer to resume, provided that there is space
-   * now. It is called for every message.
-   */
+  /** Wakes the fetch loop if there is space now. It is called for every message. */
   refill(): void {
     if (this.#waitingSince !== null && this.#capacity > 0) this.#wakeup.wake()
   }
@@ -192,8 +168,7 @@ export class Prefetcher {
     const { queues, limits, prefetch, dispatcher } = this.#options
     if (queues.held <= this.tuner.size / 2) this.#widenedSize = 0
     if (prefetch !== undefined || queues.hasReady || dispatcher.isBusy || now - (this.#waitingSince ?? now) < stallMs) return
-    // A fetch starts only when half of the prefetch buffer is free, so the buffer's size must be at least twice the number of
-    // buffered messages. Enlarge the buffer to four times that number.
+    // A fetch starts only when half of the buffer is free, so the size must be at least twice the held messages.
     this.#widenedSize = Math.min(limits.prefetchMax, queues.held * 4)
     this.refill()
   }
@@ -204,9 +179,8 @@ export class Prefetcher {
     if (this.#unservedSince === null || now - this.#unservedSince < stallMs) return
     this.#onDemandSince = this.#unservedSince
     this.interrupt()
-    // Keep a message instead of returning it to the queue if both are true: a process crash interrupted its last attempt, and an
-    // earlier crash is already recorded for it. Returning it would record a second crash without running the handler. A third
-    // crash could then turn the message into a dead letter.
+    // Keep an interrupted message for which an earlier crash is already recorded. Returning it would record a second
+    // crash without running the handler. A third crash could then turn the message into a dead letter.
     this.#putBackWaiting(({ interrupted, crashes }) => !interrupted || crashes === 0)
   }
 

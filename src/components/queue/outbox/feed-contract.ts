@@ -12,12 +12,11 @@ export interface FeedItem {
   readonly key: string
   /** The message id. It stays the same if the item is published more than once. */
   readonly id: string
-  /** The message headers, as JSON text. */
   readonly headers: string
   readonly body: string
   /** The time at which the item was written to the feed, in milliseconds since 1970. */
   readonly at: number
-  /** Distinguishes this item from other items in the feed that have the same id. Set only by feeds that can contain such items. */
+  /** Distinguishes items with the same id. Set only by feeds that can contain such items. */
   readonly serial?: string
 }
 
@@ -45,7 +44,7 @@ export interface DeadItem extends Pick<FeedItem, 'topic' | 'key' | 'id'>, Refusa
 
 export interface FeedPage<Item> {
   readonly items: readonly Item[]
-  /** True if the end of the feed has not been reached. The next page may then contain items, even if this page is empty. */
+  /** True before the end of the feed. The next page may then contain items, even if this page is empty. */
   readonly hasMore: boolean
   /** The `performance.now()` time from which another relay may read the same items. If absent, no other relay will read them. */
   readonly validUntil?: number
@@ -59,14 +58,11 @@ export interface Feed<Item extends FeedItem> {
   readPage(skippedTopics: readonly string[]): Promise<FeedPage<Item>>
   /** Deletes items from the feed after their queue has accepted them. */
   remove(items: readonly Item[]): Promise<void>
-  /**
-   * Persists the items as dead letters, together with the reasons. Unless they are redriven, the feed does not return
-   * these items to the relay again, even after a restart.
-   */
+  /** Unless they are redriven, the feed does not return these items again, even after a restart. */
   moveToDeadLetters(refused: readonly RefusedItem<Item>[]): Promise<void>
   /**
-   * Returns the longest time that the relay waits between two reads of the feed, in milliseconds. `isBusy` is true
-   * while items are being published. If a feed lacks this method, the relay waits until it is woken.
+   * Returns the longest wait between two reads. `isBusy` is true while items are being published. Without this method,
+   * the relay waits until it is woken.
    */
   pollMs?(isBusy: boolean): number
 }

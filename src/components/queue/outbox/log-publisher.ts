@@ -15,7 +15,7 @@ import { isCausedBy } from '../contract.ts'
 import type { FeedItem } from './feed-contract.ts'
 import { invalidHeadersError, parseHeaders, type RelaySender, type SendResult, toRefusedItem } from './relay-appender.ts'
 
-/** The size limit of a page. A page of any size could outlast the log's transaction timeout on every attempt. */
+/** A page of unlimited size could outlast the log's transaction timeout on every attempt. */
 const pageBytesMax = 4 * 1024 ** 2
 
 /** The receipts of one writer. */
@@ -25,7 +25,6 @@ export interface Receipts<Item> {
    * and the relay reads the other items again.
    */
   takePublished(items: readonly Item[]): Item[] | null
-  /** Returns the receipt for the page that is published next. */
   receiptOf(page: readonly Item[]): string
 }
 
@@ -49,8 +48,8 @@ export abstract class LogPublisher<Item extends FeedItem> implements RelaySender
   protected abstract recover(receipt: string | null): Promise<Receipts<Item>>
 
   /**
-   * Opens the writer of a topic even before there are items to publish. This ends any transaction that an older writer
-   * has left open. Consumers of the log are blocked for as long as such a transaction stays open.
+   * Opens the writer even before there are items to publish. This ends any transaction that an older writer has left
+   * open, which blocks the consumers of the log.
    */
   async open(topic: string): Promise<void> {
     await this.#topicWriterOf(topic)
@@ -72,7 +71,7 @@ export abstract class LogPublisher<Item extends FeedItem> implements RelaySender
     return result
   }
 
-  /** Closes all writers. A page that is in flight may still be published, and the next writer then finds its receipt. */
+  /** A page that is in flight may still be published, and the next writer then finds its receipt. */
   close(): Promise<void> {
     return this.lifetime.close(() =>
       Promise.allSettled([...this.#topicWriters.values()].map(async (topicWriter) => (await topicWriter).writer.close())),

@@ -20,7 +20,7 @@ import { isPostgres, ownerTable, RelayLease } from './relay-lease.ts'
 
 export const outboxTable = 'message_outbox'
 
-/** How often a relay that finds no rows checks whether row-level security is hiding them, in milliseconds. */
+/** How often a relay that finds no rows checks whether row-level security is hiding them. */
 const rowSecurityCheckMs = 60_000
 
 const isDeadSql = "refused like '{%'"
@@ -51,9 +51,7 @@ export class OutboxFeed implements Feed<OutboxItem> {
   readonly #transact: Transact
   readonly #limits: OutboxLimits
   readonly #lease: RelayLease
-  /** The `performance.now()` time of the next check for row-level security. */
   #nextRowSecurityCheckAt = 0
-  /** The number of outbox rows that have been published and deleted. */
   publishedCount = 0
 
   constructor(transact: Transact, limits: OutboxLimits) {
@@ -86,7 +84,7 @@ export class OutboxFeed implements Feed<OutboxItem> {
     await this.#transact((database) => database.updateMany(outboxTable, 'n', rows))
   }
 
-  /** While messages are being published, polls often enough that no other relay can take over. Each page read extends the relay's lease. */
+  /** Each read extends the lease, so a busy relay polls often enough that no other relay can take over. */
   pollMs(isBusy: boolean): number {
     const { pollMs, leaseTtlMs } = this.#limits
     return isBusy ? Math.min(pollMs, leaseTtlMs / 4) : pollMs

@@ -60,7 +60,7 @@ export class OutboxLogPublisher extends LogPublisher<OutboxItem> {
 
 const digestOfPage = (page: readonly OutboxItem[]): string => digestOf(JSON.stringify(page.map(({ id, key, at }) => [id, key, at])))
 
-/** Serializes a receipt. The row numbers are stored as distances from the number of the first row. */
+/** The row numbers are stored as distances from the number of the first row. */
 function receiptOf(page: readonly OutboxItem[]): string {
   const first = Number(page[0]?.n)
   return JSON.stringify({ first, distances: page.map(({ n }) => Number(n) - first), digest: digestOfPage(page) })

@@ -28,21 +28,19 @@ import { partitionOfMessage } from '../partition.ts'
 
 export type OpenTopic = Pick<QueueTopic, 'partitions' | 'isFirstFormat' | 'reusesIds' | 'append'>
 
-/** Validates topic names, and opens the topics to which the relay publishes. */
 export interface TopicResolver {
-  /** Returns an error if nothing can ever be published to a topic with this name. Otherwise returns null. */
+  /** Returns an error if nothing can ever be published to a topic with this name. */
   validateName(name: string): HeadraceError | null
-  /** Opens a topic. Called again for the same topic if it has thrown, or if an append has failed with a non-retryable error. */
+  /** Called again for the same topic if it has thrown, or if an append has failed with a non-retryable error. */
   open(name: string): Promise<OpenTopic>
 }
 
-/** The result of sending a list of items to one topic. */
 export interface SendResult<Item> {
   readonly published: Item[]
   readonly refused: RefusedItem<Item>[]
   /**
-   * The error that prevents the relay from sending the remaining items, which were neither published nor refused. Null
-   * if the relay can send those items after its next read of the feed.
+   * The error that blocks the items that were neither published nor refused. Null if they can be sent after the next
+   * read of the feed.
    */
   blockedBy: HeadraceError | null
 }
@@ -50,9 +48,8 @@ export interface SendResult<Item> {
 const appendMessagesMax = queueLimitTable.appendMessagesMax.default
 const appendBytesMax = queueLimitTable.appendBytesMax.default
 
-/** The state of each topic that the relay has opened in order to publish to it. */
 interface TopicState {
-  /** The open topic. Null if the topic must be reopened before the next append. */
+  /** Null if the topic must be reopened before the next append. */
   topic: OpenTopic | null
   /** The maximum number of messages in the next append. */
   messagesMax: number
@@ -64,9 +61,8 @@ interface PreparedItem<Item> {
   readonly bytes: number
 }
 
-/** The interface through which a relay publishes its items. */
 export interface RelaySender<Item> {
-  /** Publishes items to a topic. The caller makes at most one call per topic at a time. Never rejects. */
+  /** The caller makes at most one call per topic at a time. Never rejects. */
   send(topic: string, items: readonly Item[], until?: number): Promise<SendResult<Item>>
 }
 
@@ -81,9 +77,8 @@ export class RelayAppender {
   }
 
   /**
-   * Appends items of a feed to their topic (implements `RelaySender.send`). `until` is the time from which another
-   * relay may read the same items. Once that time has passed, no append is started, except for the first append of this
-   * call.
+   * From the time `until`, another relay may read the same items. No append is started after that time, except for the
+   * first append of this call.
    */
   async send<Item extends FeedItem>(name: string, items: readonly Item[], until = Number.POSITIVE_INFINITY): Promise<SendResult<Item>> {
     const outcome: SendResult<Item> = { published: [], refused: [], blockedBy: null }
@@ -111,8 +106,7 @@ export class RelayAppender {
     until: number,
   ): Promise<void> {
     let prepared = all
-    // Stop when the relay is closed or the time `until` has passed, because another relay may then publish the same items.
-    // Appending them here too would put duplicates behind newer messages.
+    // Another relay may be publishing the same items, and appending them here too would put duplicates behind newer messages.
     while (prepared.length > 0 && !this.#closed.aborted) {
       const batch = nextBatch(prepared, state)
       const start = performance.now()
@@ -147,7 +141,7 @@ export class RelayAppender {
 
 const isStored = (result: Appended | undefined): boolean => result === 'kept' || result === 'duplicate'
 
-/** Converts items to queue messages. An item with invalid headers is added to `refused` instead. */
+/** An item with invalid headers is added to `refused` instead. */
 function prepareItems<Item extends FeedItem>(
   items: readonly Item[],
   topic: OpenTopic,
@@ -181,7 +175,7 @@ export function parseHeaders(item: FeedItem): MessageHeaders {
 export const invalidHeadersError = ({ id }: FeedItem, error: unknown): HeadraceError =>
   new HeadraceError('message-invalid', `The headers of '${id}' are not valid: ${errorMessage(error)}`)
 
-/** Returns the first of the relay's items that fit into one append to the topic, and always at least one item. */
+/** Returns the first items that fit into one append, and always at least one item. */
 function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax }: TopicState): PreparedItem<Item>[] {
   let sum = 0
   const end = prepared.findIndex(({ bytes }, index) => {
@@ -191,10 +185,7 @@ function nextBatch<Item>(prepared: readonly PreparedItem<Item>[], { messagesMax 
   return prepared.slice(0, end === -1 ? prepared.length : end)
 }
 
-/**
- * Returns the single item that caused an append to the topic to be refused, or undefined if the cause is unclear. An
- * unclear cause is found later, because the relay sends fewer items per append after a failure.
- */
+/** Returns undefined if the cause is unclear. It is found later, because appends are smaller after a failure. */
 function findRejectedItem<Item>(batch: readonly PreparedItem<Item>[], failure: HeadraceError): PreparedItem<Item> | undefined {
   const candidates = batch.length === 1 && isMessageSpecific(failure) ? batch : batch.filter(({ message }) => isCausedBy(message, failure))
   return candidates.length === 1 ? candidates[0] : undefined

@@ -28,19 +28,16 @@ export class RelayLease {
   readonly #name = clientName()
   readonly #ttlMs: number
   readonly #heartbeatAge = new HeartbeatAge<string>()
-  /** Another relay's lease has expired when its heartbeat has not changed for longer than this, in milliseconds. */
+  /** Another relay's lease has expired when its heartbeat has not changed for longer than this. */
   #heartbeatAgeMsMax = 0
-  /**
-   * The lease expiry (`until_ms`) that this relay last wrote, and the `performance.now()` time of that write. The
-   * write's transaction may not have committed.
-   */
+  /** The last `until_ms` that this relay wrote, and the `performance.now()` of that write. It may not have committed. */
   #lastWrite = { untilMs: 0, at: 0 }
 
   constructor(ttlMs: number) {
     this.#ttlMs = ttlMs
   }
 
-  /** The minimum time for which this relay holds the lease after a call of `acquire` that returns true, in milliseconds. */
+  /** The minimum time for which this relay holds the lease after `acquire` returns true. */
   get heldMsMin(): number {
     return this.#ttlMs / 2
   }
@@ -60,7 +57,7 @@ export class RelayLease {
     const [localTime, databaseTime] = [Date.now(), await readDatabaseTime(database)]
     // Add the milliseconds of the local clock to the database's whole seconds, so that two heartbeats in the same second differ.
     const end = Math.max(localTime, databaseTime - (databaseTime % clockStepMs) + (localTime % clockStepMs)) + this.#ttlMs
-    // Each heartbeat must change the lease's expiry time (`until_ms`), even if the clock has been set back.
+    // Each heartbeat must change `until_ms`, even if the clock has been set back.
     this.#lastWrite = { untilMs: end === untilMs ? end + 1 : end, at: now }
     await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', owner: this.#name, until_ms: this.#lastWrite.untilMs }])
     return true
@@ -71,12 +68,11 @@ export class RelayLease {
       await database.updateMany(ownerTable, 'scope', [{ scope: 'relay', until_ms: 0 }])
   }
 
-  /** Returns true if another relay's lease has expired. Reads the database's clock only once for each new heartbeat. */
+  /** Reads the database's clock only once for each new heartbeat. */
   async #isExpired(database: Database, heartbeat: string, untilMs: number, now: number): Promise<boolean> {
     const ageMs = this.#heartbeatAge.observe(heartbeat, now)
     if (ageMs === 0) {
-      // Start with a default: the other relay's heartbeat expires after a full lease period. This default stays in effect if
-      // reading the database's clock fails.
+      // This default stays in effect if reading the database's clock fails.
       this.#heartbeatAgeMsMax = this.#ttlMs
       const time = Math.min(Date.now(), await readDatabaseTime(database))
       this.#heartbeatAgeMsMax = Math.min(this.#ttlMs, untilMs + clockStepMs - time)
@@ -85,13 +81,10 @@ export class RelayLease {
   }
 }
 
-/**
- * Returns true if the database is PostgreSQL, the only database whose timestamp includes a UTC offset. This detection
- * is needed because a relay's options do not name the database type.
- */
+/** A relay's options do not name the database. Only PostgreSQL's timestamp includes a UTC offset. */
 export const isPostgres = async (database: Database): Promise<boolean> => /[+-]\d\d(:\d\d)? *$/.test(await readTimestampText(database))
 
-/** Returns the database's current timestamp as text. The query is valid in every supported database. */
+/** The query is valid in every supported database. */
 async function readTimestampText(database: Database): Promise<string> {
   const [row] = await database.sql<{ readonly clock: string }>`select cast(current_timestamp as char(40)) as clock`
   return String(row?.clock)

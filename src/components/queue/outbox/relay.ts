@@ -23,47 +23,40 @@ import { withTimeout } from '../../../std/async/timeout.ts'
 import type { Feed, FeedItem, RefusedItem } from './feed-contract.ts'
 import type { RelaySender } from './relay-appender.ts'
 
-/** Receives the problems that a relay reports. The methods must not throw. */
+/** The methods must not throw. */
 export interface RelayListener {
   /**
    * Called when the items of a topic cannot be published for now. Not called again while the error code stays the same,
    * and not called for a topic that is merely full.
    */
   onTopicBlocked(topic: string, error: HeadraceError): void
-  /** Called when `count` items of a topic have become dead letters. `first` is the first of these items. */
+  /** `first` is the first of the `count` new dead letters. */
   onDeadLetters(count: number, first: RefusedItem<FeedItem>): void
-  /** Called when a call to the feed has failed. `failures` is the number of consecutive failures. */
+  /** `failures` is the number of consecutive failed calls to the feed. */
   onFeedError(error: HeadraceError, failures: number): void
 }
 
 const retryBaseMs = 20
 const retryMaxMs = 1_000
-/**
- * How long the relay waits for the topics of one page to be published, in milliseconds. After this time, it reads the
- * next page without the slow topics.
- */
+/** After this time, the relay reads the next page without the topics that are still being published. */
 const pageWaitMs = 100
 /**
- * Reading a page of items from the feed can be expensive if some topics are skipped, because the feed may have to scan
- * every skipped item. After such a read, the relay pauses for `pauseFactor` times the duration of the read, but for at
- * most `pauseMsMax` milliseconds.
+ * A read that skips topics can be expensive, because the feed may have to scan every skipped item. After such a read,
+ * the relay pauses for this multiple of the read's duration.
  */
 const pauseFactor = 4
 const pauseMsMax = 100
-/**
- * How long the relay remembers a topic's publishing failures after their backoff has ended, if no later read of the
- * feed returns messages for the topic. In milliseconds.
- */
+/** How long a topic's failures are remembered after their backoff has ended, if no read returns items for it. */
 const blockRetentionMs = 60_000
 
-/** Records why a topic is blocked, and until when. The times are `performance.now()` values. */
+/** The times are `performance.now()` values. */
 interface TopicBlock {
   readonly error: HeadraceError
   /** The time of the first of the consecutive failures. */
   readonly since: number
   readonly failures: number
   readonly until: number
-  /** True if the topic is no longer blocked after its failures, so the relay no longer skips the topic when it reads the feed. */
+  /** True if reads no longer skip the topic. */
   isLifted: boolean
 }
 
@@ -82,21 +75,16 @@ export class Relay<Item extends FeedItem> {
   readonly #running: Promise<void>
   readonly #busy = new Set<string>()
   readonly #blocks = new Map<string, TopicBlock>()
-  /** True if a failure to publish has blocked a topic since the relay last started to read a page of its feed. */
+  /** True if a topic has been blocked since the last read started. */
   #hasNewBlock = false
   /**
-   * Signals that the relay should read the feed again. This signal and `#topicFreed` are replaced with new signals
-   * before each read of the feed. That discards earlier wake-ups, which is safe because the read sees all earlier
-   * changes.
+   * This signal and `#topicFreed` are replaced before each read. That discards earlier wake-ups, which is safe because
+   * the read sees all earlier changes.
    */
   #wakeup = new Wakeup()
-  /**
-   * Triggered when the relay has finished with a topic's messages in flight, so that the next read of the feed can
-   * include that topic again.
-   */
+  /** Triggered when a topic is no longer busy. */
   #topicFreed = new Wakeup()
 
-  /** `createSender` receives a signal that aborts when the relay is closed. */
   constructor(feed: Feed<Item>, createSender: (closed: AbortSignal) => RelaySender<Item>, listener: RelayListener) {
     this.#feed = feed
     this.#sender = createSender(this.#lifetime.signal)
@@ -105,9 +93,8 @@ export class Relay<Item extends FeedItem> {
   }
 
   /**
-   * The topics that the relay currently cannot publish to. After a failure, a topic is listed during its backoff and
-   * its retry. It is omitted if its backoff ended a while ago without a retry, because that means that it has no
-   * pending items.
+   * A topic is listed during its backoff and its retry. It is omitted if its backoff ended a while ago without a retry,
+   * because it then has no pending items.
    */
   get blockedTopics(): BlockedTopic[] {
     const now = performance.now()
@@ -116,12 +103,11 @@ export class Relay<Item extends FeedItem> {
       .map(([topic, { error, since }]) => ({ topic, error, ms: now - since }))
   }
 
-  /** Notifies the relay that the feed has new items. */
   wake(): void {
     this.#wakeup.wake()
   }
 
-  /** Stops starting new appends. Resolves when the appends in flight have finished and their results are stored in the feed. */
+  /** Resolves when the appends in flight have finished and their results are stored in the feed. */
   close(): Promise<void> {
     return this.#lifetime.close(() => this.#running)
   }
@@ -159,9 +145,8 @@ export class Relay<Item extends FeedItem> {
   }
 
   /**
-   * Unblocks the failing topics whose backoff has ended, and returns the topics that remain blocked. Topics are
-   * unblocked only after a relay round in which no topic was newly blocked. Otherwise, many failing topics could take
-   * turns filling every page that is read from the feed, and starve the healthy topics.
+   * Returns the topics that remain blocked. Topics are unblocked only after a round in which no topic was newly
+   * blocked. Otherwise, many failing topics could take turns filling every page, and starve the healthy topics.
    */
   #updateBlocks(now: number): string[] {
     for (const [topic, block] of this.#blocks) {
@@ -172,10 +157,7 @@ export class Relay<Item extends FeedItem> {
     return [...this.#blocks].filter(([, { isLifted }]) => !isLifted).map(([topic]) => topic)
   }
 
-  /**
-   * Waits until the feed may have items to publish. During the first `pauseMs` milliseconds, new items do not end the
-   * wait. It can then end only if the relay finishes publishing a topic's current items.
-   */
+  /** During the first `pauseMs`, only a topic that becomes free ends the wait. New items do not. */
   async #waitForWork(pauseMs: number): Promise<void> {
     const { signal } = this.#lifetime
     if (pauseMs > 0) await this.#topicFreed.wait({ signal, ms: pauseMs })
@@ -185,7 +167,7 @@ export class Relay<Item extends FeedItem> {
     await this.#wakeup.wait({ signal, ms })
   }
 
-  /** Publishes the items of one topic, and stores the results in the feed. Never rejects. */
+  /** Never rejects. */
   async #send(topic: string, items: readonly Item[], validUntil: number | undefined): Promise<void> {
     this.#busy.add(topic)
     const { published, refused, blockedBy } = await this.#sender.send(topic, items, validUntil)
@@ -200,10 +182,7 @@ export class Relay<Item extends FeedItem> {
     this.wake()
   }
 
-  /**
-   * Removes published items from the feed, and retries on failure. Their topic stays busy until the removal has
-   * succeeded, so that the items are not published again.
-   */
+  /** Retries on failure. The topic stays busy meanwhile, so that the items are not published again. */
   async #removePublished(items: readonly Item[]): Promise<void> {
     try {
       await retry(() => this.#feed.remove(items), {
@@ -218,7 +197,7 @@ export class Relay<Item extends FeedItem> {
         pause: (ms) => pause(ms, this.#lifetime.signal),
       })
     } catch {
-      // The published items could not be removed from the feed, so the next relay publishes them again.
+      // The next relay publishes these items again.
     }
   }
 
@@ -230,8 +209,7 @@ export class Relay<Item extends FeedItem> {
     try {
       await this.#feed.moveToDeadLetters(refused)
     } catch (error) {
-      // The refused messages could not be moved to the dead letters, so they stay in the feed. A later read of the feed returns
-      // them, and they are refused again.
+      // The items stay in the feed. A later read returns them, and they are refused again.
       return this.#blockTopic(topic, headraceErrorOf(error, 'engine-failed'))
     }
     for (const { refusal } of refused)

@@ -19,11 +19,10 @@ interface AppendCall {
 }
 
 /**
- * The maximum number of messages when several append calls share a transaction. Above this size, it is better to use a
- * separate connection, whose work can run on another CPU core of the server.
+ * The limit for calls that share a transaction. Above it, a separate connection is better, because its work can run on
+ * another CPU core of the server.
  */
 const messagesMax = 1_000
-/** The maximum number of append transactions in flight at the same time. */
 const concurrencyMax = 4
 
 export class QueueAppends {
@@ -59,7 +58,7 @@ export class QueueAppends {
 
   #start(): void {
     while (this.#calls.length > 0 && this.#running < concurrencyMax) {
-      // If an append call has to wait, all later calls for any of its partitions must wait too, so that they cannot overtake it.
+      // If a call has to wait, all later calls for any of its partitions must wait too.
       const blocked = new Set(this.#busyPartitions)
       const group: AppendCall[] = []
       const remaining: AppendCall[] = []

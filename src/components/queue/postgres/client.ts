@@ -28,7 +28,6 @@ import { NotificationWaiters } from './notification-waiters.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
 export interface QueueClientOptions extends PoolerOptions {
-  /** Returns the connection settings that the URL specifies. */
   readonly settings: () => ClientConfig
   readonly schemas: SchemaOptions
   readonly setUp: boolean
@@ -51,9 +50,9 @@ interface StatementOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** The timeout for an upgrade of the queue tables, in milliseconds. It is long because an upgrade copies every message. */
+/** This timeout is long because an upgrade copies every message. */
 const upgradeTimeoutMs = 600_000
-/** How often consumers that find no messages check whether row-level security is hiding them, in milliseconds. */
+/** How often consumers that find no messages check whether row-level security is hiding them. */
 const rowSecurityCheckMs = 5_000
 /**
  * Makes the server cancel the running statement when the client disconnects. This setting is unavailable before
@@ -99,27 +98,24 @@ export class QueueClient {
     return this.#options.timeoutMs
   }
 
-  /** The SQL statements of the queue. They contain the name of the tables' schema, so they are valid only after `setUp` has resolved. */
+  /** The statements contain the name of the schema, so they are valid only after `setUp` has resolved. */
   get statements(): QueueStatements {
     return this.#statements
   }
 
-  /** The encoding of the database. It is known once `setUp` has resolved. */
+  /** Valid only after `setUp` has resolved. */
   get encoding(): ServerEncoding {
     return this.#encoding ?? completeEncoding
   }
 
-  /**
-   * Returns true if the topic with this number was created in the table format of the first release. Valid only after
-   * `setUp` has resolved.
-   */
+  /** Valid only after `setUp` has resolved. */
   isFirstFormat(topic: number): boolean {
     return topic <= this.#firstFormatTopics
   }
 
   /**
-   * Runs one statement, and returns its rows and the number of changed rows. If `next` is given, it runs afterwards on
-   * the same connection. When both statements succeed, the server cannot have restarted between them.
+   * `next` runs afterwards on the same connection. When both statements succeed, the server cannot have restarted
+   * between them.
    */
   async query(text: string, values: readonly unknown[] = [], next?: string): Promise<QueueResult> {
     await this.setUp()
@@ -127,8 +123,8 @@ export class QueueClient {
   }
 
   /**
-   * Runs a read-only statement. A read would still succeed on the old primary after a switchover, so this method also
-   * checks whether the server has become read-only.
+   * A read would still succeed on the old primary after a switchover, so this method also checks whether the server has
+   * become read-only.
    */
   async read(text: string, values: readonly (string | number)[] = []): Promise<QueueResult> {
     await this.setUp()
@@ -141,9 +137,8 @@ export class QueueClient {
   }
 
   /**
-   * Checks whether row-level security hides the queue's rows, like `checkRowSecurity`, but only once per
-   * `rowSecurityCheckMs` for all waiting consumers, unless it finds a problem. If the query itself fails, the error is
-   * ignored.
+   * Checks only once per `rowSecurityCheckMs` for all waiting consumers, unless it finds a problem. A failure of the
+   * query itself is ignored.
    */
   async checkRowSecurityIfDue(): Promise<void> {
     if (performance.now() < this.#nextRowSecurityCheckAt) return
@@ -153,10 +148,7 @@ export class QueueClient {
     refuseRowSecurity('PostgreSQL', hidden)
   }
 
-  /**
-   * Calls `wake` whenever PostgreSQL sends a notification for `place`, a string that identifies a partition or a
-   * message's status. See `NotificationWaiters.watch`.
-   */
+  /** `place` identifies a partition or a message's status. See `NotificationWaiters.watch`. */
   watch(place: string, wake: () => void): Promise<() => void> {
     return this.#waiters.watch(place, wake)
   }
@@ -288,7 +280,7 @@ export class QueueClient {
     )
   }
 
-  /** Translates the SQLSTATE codes that the queue's functions and tables raise into Headrace errors. */
+  /** Translates the SQLSTATE codes that the queue's functions and tables raise. */
   #translateError(original: HeadraceError): HeadraceError {
     const error = original.cause
     const code = sqlState(error)

@@ -2,12 +2,12 @@
  * A lease on one partition of a PostgreSQL queue. The database is the authority: every call checks in its transaction
  * that no other consumer has taken over the partition. Neither a lost connection nor a server crash ends a lease.
  *
- * When `acknowledge`, `putBack` (requeue) or `bury` (move to the dead letters) resolves, its change is on disk. This is
- * required because the consumer would not repeat a change that a server crash had undone. The change itself commits
- * asynchronously, because it holds locks that other sessions wait for. A second statement then waits for the disk.
+ * When `acknowledge`, `putBack` or `bury` resolves, its change is on disk. This is required because the consumer would
+ * not repeat a change that a server crash had undone. The change itself commits asynchronously, because it holds locks
+ * that other sessions wait for. A second statement then waits for the disk.
  *
- * `take`, which fetches messages, does not wait for the disk. A server crash may undo the most recent fetches, and
- * their messages are then redelivered.
+ * `take` does not wait for the disk. A server crash may undo the most recent fetches, and their messages are then
+ * redelivered.
  */
 import { checkInteger } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -33,7 +33,6 @@ import type { QueueClient, QueueRow } from './client.ts'
 import { messageFromRow } from './rows.ts'
 import type { LeaseKey, Poller } from './poller.ts'
 
-/** The calls whose changes must be on disk before they resolve. */
 const durableCalls: ReadonlySet<string> = new Set(['acknowledge', 'putBack', 'bury'])
 
 /** The longest delay that a timer supports. `waitMs` may be longer. */
@@ -49,17 +48,11 @@ export class PostgresLease implements QueueLease {
   readonly #ttlMs: number
   readonly #lifetime: Lifetime
   readonly #lost = new AbortController()
-  /**
-   * The position of the last message that this lease has taken. Always 0 for the shared partition, which holds the
-   * messages without a key.
-   */
+  /** Always 0 for the shared partition. */
   #lastTakenPosition = 0
-  /** The number of this lease's fetches (`take` statements) that returned messages, or were abandoned because they got no response. */
+  /** Counts the `take` statements that returned messages, or were abandoned because they got no response. */
   #takeCount = 0
-  /**
-   * True if the last statement that fetched messages without a key got no response, so it is unknown which messages it
-   * assigned to this consumer.
-   */
+  /** True if the last `take` on the shared partition got no response, so it is unknown which messages it assigned. */
   #isTakeInDoubt = false
 
   constructor(
@@ -122,7 +115,7 @@ export class PostgresLease implements QueueLease {
         if (this.#client.closed) return []
       }
     } catch (error) {
-      // If the caller has aborted this fetch of messages, a transient error does not need to be reported.
+      // If the caller has aborted, a transient error does not need to be reported.
       if (signal?.aborted === true && HeadraceError.is(error) && error.retryable && error.code !== 'lease-lost') return []
       throw error
     } finally {
@@ -178,7 +171,6 @@ export class PostgresLease implements QueueLease {
     this.#lifetime.end()
   }
 
-  /** Calls one of the queue's database functions on behalf of this lease. */
   async #call(
     name: 'take' | 'giveUp' | 'acknowledge' | 'record' | 'putBack' | 'bury' | 'extend' | 'release',
     partitions: number | readonly number[],
@@ -202,7 +194,7 @@ export class PostgresLease implements QueueLease {
     }
   }
 
-  /** Ends the lease and aborts its `lost` signal. A normal release also ends the lease, but does not abort that signal. */
+  /** A normal release also ends the lease, but does not abort its `lost` signal. */
   #markLost(): void {
     this.#lifetime.end()
     this.#lost.abort()

@@ -39,10 +39,7 @@ export class NotificationWaiters {
     lifetime.onClose(wakeAll)
   }
 
-  /**
-   * Calls `wake` when the queue's database functions send a notification for `watchKey`, and whenever notifications may
-   * have been missed. Returns a function that unsubscribes.
-   */
+  /** Calls `wake` for each notification with `watchKey`. Returns a function that unsubscribes. */
   async watch(watchKey: string, wake: () => void): Promise<() => void> {
     const waiting = this.#waiting.get(watchKey) ?? new Set()
     this.#waiting.set(watchKey, waiting.add(wake))

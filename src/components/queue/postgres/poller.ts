@@ -13,7 +13,6 @@ import { untilNextTickMs } from '../../../std/async/aligned-timer.ts'
 import type { Sharing } from '../contract.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 
-/** Identifies a lease by the columns of its database row. */
 export interface LeaseKey {
   readonly topic: number
   /** The name of the consumer group. */
@@ -24,18 +23,12 @@ export interface LeaseKey {
 
 type BatchedQuery = (request: object) => Promise<QueueRow | undefined>
 
-/**
- * The time for which polls are collected so that they share one SQL statement, in milliseconds. Consumers' timers that
- * are aligned to the same tick fire within this window.
- */
+/** Timers that are aligned to the same tick fire within this window, so their polls share one statement. */
 const batchWindowMs = 5
 const statementRequestsMax = 2_048
-/** How often waiting `take` calls poll in case they have missed a notification, in milliseconds. */
+/** How often waiting `take` calls poll in case they have missed a notification. */
 const pollIntervalMs = 1_000
-/**
- * The maximum number of lease extensions that may wait for a row lock, since each occupies a connection. Further
- * extensions retry after `lockedPauseMs`.
- */
+/** Each extension that waits for a row lock occupies a connection. Further extensions retry after `lockedPauseMs`. */
 const lockWaitersMax = 2
 const lockedPauseMs = 20
 
@@ -44,7 +37,7 @@ export class Poller {
   readonly #sharing: BatchedQuery
   readonly #extend: BatchedQuery
   readonly #takable: BatchedQuery
-  /** The `take` calls that are waiting for messages. Maps the wake-up callback of each call to its poll request. */
+  /** Maps the wake-up callback of each waiting `take` call to its poll request. */
   readonly #waitingTakes = new Map<() => void, object>()
   #cancelPoll = (): void => {}
   #lockWaiters = 0
@@ -64,18 +57,14 @@ export class Poller {
     return { consumers: Number(row?.['consumers']), free: JSON.parse(String(row?.['free'])) as number[] }
   }
 
-  /**
-   * Extends a lease through the SQL statement that extends several leases at once, and returns false if the lease has
-   * ended. `extendAlone` is the fallback: it extends only this lease, and waits for the row lock.
-   */
+  /** Returns false if the lease has ended. `extendAlone` is the fallback, which waits for the row lock. */
   async extend(lease: LeaseKey, ttlMs: number, extendAlone: () => Promise<boolean>): Promise<boolean> {
     const { timeoutMs, lifetime } = this.#client
     for (const deadline = performance.now() + timeoutMs; performance.now() < deadline; await pause(lockedPauseMs, lifetime.signal)) {
       const state = (await this.#extend({ ...lease, ttl: ttlMs }).catch(() => undefined))?.['state']
       if (state !== 'locked') return state === 'extended' || extendAlone()
       if (this.#lockWaiters >= lockWaitersMax) continue
-      // The row of a busy partition may be locked at every attempt to extend the lease. Only waiting for the row lock guarantees
-      // that the extension gets that lock.
+      // The row of a busy partition may be locked at every attempt. Only waiting guarantees that the extension gets the lock.
       this.#lockWaiters += 1
       return extendAlone().finally(() => {
         this.#lockWaiters -= 1
@@ -85,8 +74,8 @@ export class Poller {
   }
 
   /**
-   * Polls the leased partition for messages after the position `taken`, and calls `wake` when there may be some to
-   * fetch. This works even if no notification arrives. Returns a function that stops the polling.
+   * Calls `wake` when there may be messages after the position `taken`, even if no notification arrives. Returns a
+   * function that stops the polling.
    */
   watch(lease: LeaseKey, taken: number, wake: () => void): () => void {
     if (this.#waitingTakes.size === 0) this.#schedulePoll()

@@ -7,7 +7,7 @@
  */
 import { lowestPartition } from '../partition.ts'
 
-/** Builds the polling statements. `s` is the quoted name of the schema. */
+/** `s` is the quoted name of the schema. */
 export function pollingStatements(s: string) {
   const requestRows = (...extraColumns: readonly string[]): string => {
     const columns = ['topic integer', 'name text collate "C"', ...extraColumns]
@@ -26,9 +26,8 @@ export function pollingStatements(s: string) {
     sharing: `select ord, (select count(*) from ${ofGroup('member')} and r.ends > clock_timestamp()) as consumers,
       to_json(array(select r.partition from ${ofGroup('place')} and r.partition >= 0 and not (r.held and r.ends > clock_timestamp()) order by 1))::text as free
       from ${requestRows()}`,
-    // The state 'alone' means that this statement did not extend the lease, so the caller must call `headrace_queue_extend` for
-    // it separately. This happens if the lease has ended, or if another consumer of the group has died and its messages must be
-    // released.
+    // 'alone' means that the caller must call `headrace_queue_extend` for this lease. This happens if the lease has
+    // ended, or if another consumer of the group has died and its messages must be released.
     extendAll: `with judged as materialized (
       select a.*, case
         when a.partition < 0 and (select min(r.ends) from ${ofGroup('member')} and r.epoch <> a.epoch) < clock_timestamp() then 'alone'
@@ -37,9 +36,9 @@ export function pollingStatements(s: string) {
       ), places as (${extend('place', 'a.partition >= 0 and r.partition = a.partition')}
       ), members as (${extend('member', 'a.partition < 0 and r.epoch = a.epoch')})
       select ord, state from judged, set_config('synchronous_commit', 'off', true)`,
-    // Selects the partition leases whose consumers should call `take` again to fetch messages. This is the case if the lease has
-    // ended, if the next append would not send a notification, if there are messages after the last one fetched, or if a delayed
-    // message becomes available in the next `within` milliseconds.
+    // A consumer should call `take` again if the lease has ended, if the next append would not send a notification, if
+    // there are messages after the last one fetched, or if a delayed message becomes available in the next `within`
+    // milliseconds.
     takable: `select ord from ${requestRows('partition integer', 'epoch bigint', 'taken bigint', 'within integer')}
       where ${holds()} is null or (
         select bool_or(not q.waiting

@@ -12,31 +12,25 @@
  *   non-leading index column, PostgreSQL may read all rows of a topic.
  */
 
-/** The planner settings for the queue's database functions. With these settings, each statement is planned only once per session. */
+/** With these settings, each statement is planned only once per session. */
 export const plannerSettings = `set enable_seqscan = off set enable_bitmapscan = off set jit = off
   set max_parallel_workers_per_gather = 0 set plan_cache_mode = force_generic_plan`
 
-/**
- * The server's time, in milliseconds since 1970. It is a subquery so that PostgreSQL evaluates it only once and can use
- * it as the bound of an index scan.
- */
+/** A subquery, so that PostgreSQL evaluates the time only once and can use it as the bound of an index scan. */
 export const nowMsSql = '(select (extract(epoch from clock_timestamp()) * 1000)::bigint)'
 
 /**
- * A condition that selects one partition of a group. It matches the partition's row in `headrace_queue_part` or
- * `headrace_queue_place`, its messages (indexed by `position`), or its dead letters (indexed by `origin`).
+ * Matches a partition's row in `headrace_queue_part` or `headrace_queue_place`, its messages (indexed by `position`),
+ * or its dead letters (indexed by `origin`).
  */
 export const inPartition = (row: string, partition = 'p_partition', group = 'p_group'): string =>
   `${row}.topic = p_topic and ${row}.partition = ${partition} and ${row}.name = ${group}`
 
-/**
- * A condition that selects the messages that have no position in the delivery order yet. The matching index is sorted
- * by `due, position desc`.
- */
+/** Matches the messages that have no position yet. The index is sorted by `due, position desc`. */
 export const unsequenced = (row: string, partition = 'p_partition', group = 'p_group'): string =>
   `${row}.topic * 1 = p_topic and ${row}.partition * 1 = ${partition} and '' || ${row}.name = ${group} and ${row}.due is not null`
 
-/** A condition that selects the messages or dead letters with the given id. */
+/** Matches messages or dead letters. */
 export const withId = (row: string, id: string, { partition, group }: { partition?: string; group?: string } = {}): string =>
   [
     `${row}.topic + 0 = p_topic and ${row}.id = ${id}`,
@@ -44,21 +38,17 @@ export const withId = (row: string, id: string, { partition, group }: { partitio
     ...(group === undefined ? [] : [`${row}.name || '' = ${group}`]),
   ].join(' and ')
 
-/** A condition that selects a group's dead letters with a number greater than `n`. The matching index is sorted by `n * 1`. */
+/** The matching index is sorted by `n * 1`. */
 export const deadLettersAfter = (row: string, n: string): string =>
   `${row}.topic * 1 = p_topic and '' || ${row}.name = p_group and ${row}.n * 1 > ${n}`
 
-/**
- * A condition that selects a group's dead letters with the given numbers. `is true` prevents the planner from using an
- * index on the topic and the group.
- */
+/** `is true` prevents the planner from using an index on the topic and the group. */
 export const deadLettersAmong = (row: string, numbers: string): string =>
   `${row}.n = any (${numbers}) and (${row}.topic = p_topic and ${row}.name = p_group) is true`
 
 /**
- * The statement to run after messages have been removed from a partition's delivery order. It adds them to `gone`, the
- * count of removed messages. It also advances `head`, the position at which scans start, so that later scans skip their
- * dead tuples.
+ * Runs after messages have been removed from a partition's delivery order. It adds them to the count `gone`, and
+ * advances `head`, so that later scans skip their dead tuples.
  */
 export const countRemovedSql = (s: string, count: string): string =>
   `update ${s}.headrace_queue_place own set gone = own.gone + ${count}, head = coalesce(

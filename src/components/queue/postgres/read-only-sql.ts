@@ -15,8 +15,8 @@ const message = `"position" bigint, available_at bigint,
 export function readOnlyFunctions(s: string): string {
   const messages = `${s}.headrace_queue_message m`
   /**
-   * Counts the messages that users' transactions have published to a partition, whose row has the SQL alias `q`. The
-   * partition's stored counters do not include these messages until they get a position in the delivery order.
+   * Counts the messages that users' transactions have published to the partition `q`. Its stored counters do not
+   * include these messages until they get a position.
    */
   const uncounted = `(select count(*) from ${messages} where ${inPartition('m', 'q.partition', 'q.name')} and m.position < ${externalPositionBase})`
   const place = `lateral (select * from ${s}.headrace_queue_place l where ${inPartition('l', 'q.partition', 'q.name')} limit 1) l`

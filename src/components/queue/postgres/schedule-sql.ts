@@ -4,16 +4,12 @@
  */
 import { plannerSettings } from './query-plans.ts'
 
-/**
- * The value that the SQL function `headrace_queue_append_scheduled` returns if the schedule's stored state has changed
- * since the caller read it.
- */
+/** `headrace_queue_append_scheduled` returns this value if the record has changed since the caller read it. */
 export const recordChanged = -1
 
 /**
- * Selects a schedule's stored state as one jsonb value. Each of its rows is named after the schedule, optionally
- * followed by a space and a field. The selected range of names ends at the schedule's name plus `!`, because that
- * character directly follows the space in ASCII.
+ * Selects the record as one jsonb value. Each row is named after the schedule, optionally followed by a space and a
+ * field. The range of names ends at `!`, because that character directly follows the space in ASCII.
  */
 export const scheduleRecordSql = (s: string, name: string): string =>
   `(select coalesce(jsonb_object_agg(substr(name, length(${name}) + 1), at), '{}') from ${s}.headrace_queue_schedule

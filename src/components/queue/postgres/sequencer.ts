@@ -10,7 +10,6 @@ import { detach } from '../../../std/async/detach.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { QueueClient, QueueRow } from './client.ts'
 
-/** The minimum pause between two background runs that assign positions to messages, in milliseconds. */
 const backgroundPauseMs = 250
 
 export class Sequencer {
@@ -24,25 +23,21 @@ export class Sequencer {
   }
 
   /**
-   * Runs a statement that appends messages. The statement returns no row if its messages would overtake older messages
-   * that are due but have no position in the delivery order yet. In that case, this method assigns those positions and
-   * retries.
+   * The statement returns no row if its messages would overtake older messages that are due but not sequenced. This
+   * method then sequences those messages and retries.
    */
   async append(text: string, values: readonly unknown[], partitions: readonly number[]): Promise<QueueRow[]> {
     const deadline = performance.now() + this.#client.timeoutMs
     for (let attempts = 1; ; attempts++) {
       const { rows } = await this.#client.query(text, values)
       if (rows.length > 0) return rows
-      // The statement returned no row. That may also mean that row-level security hides the queue partition, so check for this.
+      // No row may also mean that row-level security hides the partition.
       if (attempts === 2) await this.#client.checkRowSecurity()
       await this.sequenceDue(partitions, deadline)
     }
   }
 
-  /**
-   * Assigns positions to all messages that are ready for delivery in the given partitions, or in all partitions if
-   * `partitions` is null. Throws 'engine-timeout' when the deadline has passed.
-   */
+  /** Null stands for all partitions. Throws 'engine-timeout' when the deadline has passed. */
   async sequenceDue(partitions: readonly number[] | null, deadline = performance.now() + this.#client.timeoutMs): Promise<void> {
     while (performance.now() < deadline) {
       const { rows } = await this.#client.query(this.#client.statements.promote, [this.#topic, partitions])
@@ -55,8 +50,8 @@ export class Sequencer {
   }
 
   /**
-   * Assigns positions to committed messages in the background. Called after a publish in a user's transaction. While no
-   * consumer is running, nothing else would add such messages to the counters that enforce a partition's size limit.
+   * Called after a publish in a user's transaction. While no consumer is running, nothing else would add such messages
+   * to the counters that enforce a partition's size limit.
    */
   sequenceInBackground(): void {
     if (performance.now() < this.#nextBackgroundAt) return
@@ -64,7 +59,7 @@ export class Sequencer {
     const onSettled = (): void => {
       this.#nextBackgroundAt = performance.now() + backgroundPauseMs
     }
-    // Ignore a failure. The next publish, append or fetch assigns positions to the messages that still lack one.
+    // Ignore a failure. The next publish, append or fetch sequences the remaining messages.
     detach(this.sequenceDue(null).then(onSettled, onSettled))
   }
 }

@@ -5,10 +5,7 @@ import { promotedMax, queueChannel, sharedQueueTables } from './sql.ts'
 import { pollingStatements } from './polling-sql.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 
-/**
- * The maximum number of (partition, group) pairs in which one `promote` statement assigns positions to messages that
- * have become deliverable. The limit lets the statement finish within its timeout.
- */
+/** One `promote` statement sequences at most this many (partition, group) pairs, so that it ends within its timeout. */
 const promotedPartsMax = 8
 
 export type QueueStatements = ReturnType<typeof queueStatements>
@@ -19,9 +16,8 @@ export function queueStatements(schema: string) {
     `select * from ${s}.headrace_queue_${name}(${Array.from({ length: parameters }, (_, index) => `$${index + 1}`).join(', ')})`
   const due = (partitions: string): string => `${s}.headrace_queue_due($1, ${partitions}, ${promotedMax + 1})`
   /**
-   * An append first assigns queue positions to the delayed messages that have become due and have no position yet. It
-   * does so for at most `promotedMax` messages. If more are due, this condition skips the append, and the statement
-   * returns no row.
+   * An append first sequences up to `promotedMax` due messages (see `sequencer.ts`). If more are due, this condition
+   * skips the append, and the statement returns no row.
    */
   const unlessBehind = (partitions: string): string => `where (select coalesce(sum(n), 0) from ${due(partitions)}) <= ${promotedMax}`
   // Declare the parameter as text. Some clients would encode the value as JSON a second time if its type were json.
@@ -36,14 +32,13 @@ export function queueStatements(schema: string) {
     append: `${call('append', 3)} ${unlessBehind('$2')}`,
     scheduleRecord: `select ${scheduleRecordSql(s, '$1::text')}::text as record`,
     appendDue: `select ${s}.headrace_queue_append_scheduled($1, $2, $3, $4, $5, $6) as state ${unlessBehind('array[$2::integer]')}`,
-    // Assigns positions to the messages that are due, and processes the partitions in the order in which appends lock them.
-    // `more` is true if messages remain for another call.
+    // Sequences the due messages, in the order in which appends lock the partitions. `more` is true if messages remain.
     promote: `select ${s}.headrace_queue_promote($1, partition, name), more from (
       select partition, name, n > ${promotedMax} or count(*) over () > ${promotedPartsMax} as more
       from ${due('$2')} order by partition, name collate "C" limit ${promotedPartsMax}) parts`,
     publish,
-    // Publishes one message, unless its partition is full, in which case it returns no row. Messages that have no position in the
-    // delivery order yet also count towards the partition's limit. The message's partition and id are additional parameters.
+    // Returns no row if the partition is full, counting the messages that are not sequenced yet too. The message's
+    // partition and id are additional parameters.
     publishCounting: `${publish} where ${s}.headrace_queue_admits($1, $3, $4)`,
     lease: call('lease', 4),
     ...pollingStatements(s),

@@ -11,15 +11,14 @@ const job = `coalesce(substring(headers from '"${jobHeader}":"([^"]*)"'), '')`
 const tracked = `filter (where ${hasHeaderSql('headers', trackHeader)})`
 
 /**
- * SQL that aggregates the rows of cancelled messages into two arrays: the ids and the job headers (which identify one
- * publication of an id) of the messages whose status is tracked. The arrays are the last two arguments of
- * `headrace_queue_keep_cancelled`.
+ * Aggregates the ids and the job headers of the cancelled messages that are tracked. The two arrays are the last
+ * arguments of `headrace_queue_keep_cancelled`.
  */
 export const trackedIdsAndJobs = `array_agg(id) ${tracked}, array_agg(${job}) ${tracked}`
 
 /**
- * The statement that deletes expired message statuses after `count` new statuses have been stored. It must run last in
- * its transaction, because a transaction that has locked expired rows must not wait for another row.
+ * Deletes expired statuses after `count` new ones have been stored. It must run last in its transaction, because a
+ * transaction that has locked expired rows must not wait for another row.
  */
 export const dropOldStatuses = (s: string, count: string): string => `delete from ${s}.headrace_queue_status where ctid = any (array(
     select ctid from ${s}.headrace_queue_status where until < ${nowMsSql} order by until limit ${count} + ${extraDroppedMax} for update skip locked))`

@@ -30,7 +30,6 @@ const tablesIn = (s: string, names: readonly string[]): string => names.map((nam
 /** The version number that is stored in tables of the first release. No migration step uses this number. */
 export const firstFormatVersion = 2
 
-/** An SQL condition that is true if the queue tables have the format of the first release. */
 export const isFirstFormat = (s: string): string =>
   `exists (select from pg_tables where '"' || schemaname || '"' = '${s}' and tablename = 'headrace_queue_trim')`
 
@@ -54,9 +53,8 @@ end $locks$;`
 
 const lockAttemptsMax = 5
 /**
- * The pause between the two lock statements of an upgrade of the queue tables. PostgreSQL resolves a deadlock by
- * aborting the session that has waited longest. The pause ensures that it aborts a call from a running node, and not
- * the upgrade.
+ * PostgreSQL resolves a deadlock by aborting the session that has waited longest. This pause between the two lock
+ * statements ensures that it aborts a call from a running node, and not the upgrade.
  */
 const lockPauseSeconds = 0.2
 
@@ -66,8 +64,8 @@ const lockPauseSeconds = 0.2
  *
  * Writers are blocked first, by locking the two tables of per-partition state (`part` and `place`) in the order that
  * writers use. Users' transactions only read these two tables, so they can still finish. This matters because Headrace
- * cannot retry a user's transaction. A consumer's fetch (`take`) that has already read messages deadlocks with the
- * upgrade's second lock statement. PostgreSQL aborts the fetch, and its node retries it.
+ * cannot retry a user's transaction. A `take` that has already read messages deadlocks with the upgrade's second lock
+ * statement. PostgreSQL aborts the `take`, and its node retries it.
  */
 export const lockTablesInUse = (s: string): string => `
 for headrace_try in 1..${lockAttemptsMax} loop
@@ -83,7 +81,7 @@ for headrace_try in 1..${lockAttemptsMax} loop
   end;
 end loop;`
 
-/** Returns the SQL that upgrades the tables of the first release to version 1. `s` is the quoted name of the schema. */
+/** `s` is the quoted name of the schema. */
 export function queueUpgrade(s: string): string {
   const tables = (names: readonly string[]): string => tablesIn(s, names)
   const granteesOf = (privilege: string, table: string): string =>

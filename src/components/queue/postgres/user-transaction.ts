@@ -43,9 +43,8 @@ interface AnyClient {
 const markSetting = 'headrace.transaction'
 
 /**
- * Wraps a statement so that it runs only inside an open transaction. The transaction-local setting
- * `headrace.transaction` helps to detect one. `markAt` is the number of the SQL parameter with the expected value of
- * that setting, which is '' if the setting should be unset.
+ * Wraps a statement so that it runs only inside an open transaction. `markAt` is the number of the parameter with the
+ * expected mark, which is '' if there should be no mark.
  */
 const withTransactionCheck = (text: string, markAt: number): string => `with proof as materialized (
   select txid_current_if_assigned() is not null and coalesce(current_setting('${markSetting}', true), '') = $${markAt}::text as holds)
@@ -60,9 +59,8 @@ const noTransactionError = (cause?: unknown): HeadraceError =>
   )
 
 /**
- * Runs a queue statement in the user's transaction. The statement must return at most one row, with a `state` column.
- * Throws 'option-invalid' if `transaction` is not an open transaction, and 'tables-missing' if it belongs to another
- * database.
+ * The statement must return at most one row, with a `state` column. Throws 'option-invalid' if `transaction` is not an
+ * open transaction, and 'tables-missing' if it belongs to another database.
  */
 export async function callInTransaction(transaction: unknown, text: string, values: Values): Promise<readonly Row[]> {
   const call = (mark: string): Promise<Row> =>
@@ -125,10 +123,7 @@ function send(client: AnyClient, text: string, values: Values): Promise<unknown>
   )
 }
 
-/**
- * Returns true if the client has refused the query because its transaction has already ended. Prisma, postgres.js,
- * TypeORM, Sequelize, Knex and Kysely detect this without contacting the server.
- */
+/** Prisma, postgres.js, TypeORM, Sequelize, Knex and Kysely detect an ended transaction without contacting the server. */
 const hasEnded = (client: AnyClient, thrown: unknown): boolean =>
   ['P2028', 'UNSAFE_TRANSACTION'].includes(textFieldOf(thrown, 'code')) ||
   textFieldOf(thrown, 'name').endsWith('AlreadyReleasedError') ||
@@ -136,7 +131,7 @@ const hasEnded = (client: AnyClient, thrown: unknown): boolean =>
   typeof client.finished === 'string' ||
   client.isCompleted?.() === true
 
-/** Extracts the database driver's error. Drizzle and Sequelize wrap that error. Prisma preserves only its SQLSTATE and message. */
+/** Drizzle and Sequelize wrap the driver's error. Prisma preserves only its SQLSTATE and message. */
 function unwrapDriverError(thrown: unknown): unknown {
   const meta = fieldOf(thrown, 'meta')
   const adapted = fieldOf(fieldOf(meta, 'driverAdapterError'), 'cause')

@@ -10,20 +10,19 @@ interface PublishResult {
   readonly duplicate: boolean
 }
 
-/** The estimated size of a message without its body, in bytes. */
+/** The estimated size of a message without its body. */
 const overheadBytes = 200
 
 export class PendingMessage {
   readonly message: NewMessage
   readonly bytes: number
-  /** The `performance.now()` time at which `publish` was called. */
   readonly calledAt = performance.now()
-  /** The `performance.now()` time at which the message times out. The deadline may be extended while earlier messages make progress. */
+  /** A `performance.now()` time, which may be extended while earlier messages make progress. */
   deadline: number
   readonly result: Promise<PublishResult>
-  /** True once the message has been admitted, and counts towards the in-flight limits. */
+  /** An admitted message counts towards the in-flight limits. */
   isAdmitted = false
-  /** True once `result` has been resolved or rejected, which happens only once. A settled message is not sent again. */
+  /** A message settles only once, and is not sent again afterwards. */
   isSettled = false
   readonly #onSettled: (pending: PendingMessage) => void
   #resolve!: (result: PublishResult) => void

@@ -1,14 +1,14 @@
 /**
- * A batcher sends the messages of some of a topic's partitions to the engine, one call at a time. Messages that
- * arrive during a call are sent with the next call. An idle batcher adds no delay, and a busy batcher collects larger
- * batches.
+ * A batcher sends the messages of some of a topic's partitions to the engine, one call at a time. Messages that arrive
+ * during a call are sent with the next call. An idle batcher adds no delay, and a busy batcher sends larger batches.
  *
  * After a transient failure, the batcher retries the call with the same messages in the same order, before it sends any
  * later message of those partitions. A retry therefore never reorders messages. If the failed call did store some
  * messages, the engine or the consumer's inbox detects the duplicates by their ids.
  *
- * With `onFull: 'wait'`, the timeout of a pending message restarts whenever the engine stores any message of the batcher.
- * If the pending message's partition is full, its timeout restarts only when a message of that partition is stored.
+ * With `onFull: 'wait'`, the timeout of a pending message restarts whenever the engine stores any message of the
+ * batcher. If the pending message's partition is full, its timeout restarts only when a message of that partition is
+ * stored.
  */
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
 import { Deque } from '../../../std/collections/deque.ts'
@@ -29,17 +29,13 @@ export class PublishBatcher {
   readonly #limits: QueueLimits
   readonly #onFull: OnFull
   readonly #queues = new Map<number, Deque<PendingMessage>>()
-  /**
-   * The partitions that were full at the last attempt to append. Each entry has the time of the next attempt, and a
-   * separate deadline for that partition's pending messages (`extendedDeadline`).
-   */
+  /** The partitions that were full at the last attempt, each with the time of its next attempt and its own deadline. */
   readonly #stalls = new Map<number, { readonly until: number; readonly count: number; readonly extendedDeadline: number }>()
   readonly #wakeup = new Wakeup()
   /** The messages of the append call that is in flight or waiting for a retry. */
   #sent: readonly PendingMessage[] = []
-  /** The most recent error of the current append call, or null if the call has not failed. */
+  /** The most recent error of the current append call. */
   #failure: HeadraceError | null = null
-  /** Interrupts the backoff before the current append call is retried. */
   #backoffController: AbortController | null = null
   readonly #calls = new Coalescer(() => this.#sendNextBatch())
   #extendedDeadline = 0
@@ -51,19 +47,12 @@ export class PublishBatcher {
     this.#onFull = onFull
   }
 
-  /**
-   * Messages that are waiting to be published do not time out before this time, unless their partition is full. A full
-   * partition has a separate deadline. With `onFull: 'wait'`, this time moves forward whenever the engine stores a
-   * message in any of the partitions that this object sends to.
-   */
+  /** Pending messages do not time out before this time, unless their partition is full. */
   get extendedDeadline(): number {
     return this.#extendedDeadline
   }
 
-  /**
-   * The earliest deadline of a message that is waiting to be published, or Infinity if no message can time out.
-   * `expire` rejects the message at that time.
-   */
+  /** The time at which `expire` rejects the next message, or Infinity if no message can time out. */
   get nextDeadline(): number {
     const heads = [...this.#queues.values()].flatMap((queue) => firstUnsettled(queue) ?? [])
     const now = performance.now()
@@ -87,7 +76,6 @@ export class PublishBatcher {
     return this.#calls.settled()
   }
 
-  /** Rejects the messages whose deadline is at or before `now`. */
   expire(now: number): void {
     const { name } = this.#topic
     const timeoutError = (): HeadraceError => this.#failure ?? publishTimeoutError(name, this.#limits.publishTimeoutMs)
@@ -99,7 +87,7 @@ export class PublishBatcher {
     this.onCancelled()
   }
 
-  /** Called after messages have been aborted or have timed out. Interrupts any backoff that only those messages were waiting for. */
+  /** Called after messages were aborted or timed out. Interrupts a backoff that only those messages were waiting for. */
   onCancelled(): void {
     if (this.#backoffController !== null && this.#sent.every(({ isSettled }) => isSettled)) this.#backoffController.abort()
     this.#wakeup.wake()
@@ -110,8 +98,8 @@ export class PublishBatcher {
   }
 
   /**
-   * Returns true if the message is in flight to a partition that was full at the last attempt. Such a message must not
-   * expire yet, because only the engine's response shows whether 'queue-full' still applies.
+   * A message that is in flight to a full partition must not expire yet, because only the engine's response shows
+   * whether 'queue-full' still applies.
    */
   #isRecheckingFull({ message }: PendingMessage): boolean {
     return this.#failure === null && this.#stalls.has(message.partition)
@@ -124,7 +112,6 @@ export class PublishBatcher {
     if (this.#queues.size > 0) this.#calls.trigger()
   }
 
-  /** Removes and returns the pending messages for the next append call to the engine, partition by partition and in order. */
   #takeBatch(): PendingMessage[] {
     const batch: PendingMessage[] = []
     let bytes = 0
@@ -148,10 +135,7 @@ export class PublishBatcher {
     return batch
   }
 
-  /**
-   * Appends the messages to the topic, and retries until each message has been stored, has failed, or has been put back
-   * into its partition's in-memory queue to be sent later.
-   */
+  /** Retries until each message has been stored, has failed, or has been put back into its partition's queue. */
   async #send(): Promise<void> {
     for (let attempt = 0; this.#sent.length > 0; attempt++) {
       const sent = this.#sent
@@ -241,7 +225,7 @@ export class PublishBatcher {
   }
 }
 
-/** Returns the first message in the queue that is neither resolved nor rejected. Removes the settled messages in front of it. */
+/** Also removes the settled messages at the front of the queue. */
 function firstUnsettled(queue: Deque<PendingMessage>): PendingMessage | undefined {
   while (queue.peek()?.isSettled === true) queue.shift()
   return queue.peek()

@@ -1,10 +1,10 @@
 /**
  * Publishes the messages of one topic in order, with automatic batching and with limits on the messages in flight.
  *
- * A topic has a few batchers (`publish-batcher.ts`), each of which sends one batch at a time.
- * Each partition belongs to one batcher. Messages that exceed the in-flight limits wait in a single backlog. When capacity
- * becomes free, as many messages as fit are admitted synchronously and in order. No waiter has to be woken, so no
- * wake-up can be lost, and no message overtakes another.
+ * A topic has a few batchers (`publish-batcher.ts`), each of which sends one append at a time. Each partition belongs
+ * to one batcher. Messages that exceed the in-flight limits wait in a single backlog. When capacity becomes free, as
+ * many messages as fit are admitted synchronously and in order. No waiter has to be woken, so no wake-up can be lost,
+ * and no message overtakes another.
  *
  * A single timer, set for the oldest message, rejects the messages that have timed out, whether they are in the backlog
  * or in a batcher. The timeout of the messages in the backlog restarts whenever any batcher makes progress.
@@ -32,12 +32,9 @@ export class TopicProducer {
   readonly #onFull: OnFull
   readonly #batchers: PublishBatcher[]
   readonly #lifetime = new Lifetime(queueClosed)
-  /** The messages that are waiting for capacity. May also contain aborted messages that have not been removed yet. */
+  /** May also contain aborted messages that have not been removed yet. */
   #backlog = new Deque<PendingMessage>()
-  /**
-   * Groups the pending messages by abort signal, so that each signal needs only one listener. The cost of adding a
-   * listener grows with the number of listeners that the signal already has.
-   */
+  /** Each signal gets only one listener, because the cost of adding a listener grows with the signal's listeners. */
   readonly #bySignal = new Map<AbortSignal, Set<PendingMessage>>()
   #waiting = 0
   #waitingBytes = 0
@@ -101,10 +98,7 @@ export class TopicProducer {
     for (const batcher of this.#batchers) batcher.onCancelled()
   }
 
-  /**
-   * Called for a message that cannot be admitted immediately. Returns the name of the limit that causes the message to
-   * be rejected, or null if the message may wait in the backlog.
-   */
+  /** Returns the limit that rejects a message that cannot be admitted now, or null if it may wait in the backlog. */
   #exceededLimit({ bytes }: PendingMessage): keyof QueueLimits | null {
     if (this.#onFull === 'refuse') return this.#inFlight >= this.#limits.inFlightMax ? 'inFlightMax' : 'inFlightBytesMax'
     if (this.#waiting >= this.#limits.publishersMax) return 'publishersMax'
@@ -160,18 +154,17 @@ export class TopicProducer {
       if (!this.#batcherOf(first).isFull(first.message.partition)) first.deadline = this.#backlogDeadline(first)
       this.#admit(first)
     }
-    // Remove the rejected messages from the producer's backlog when they make up more than half of it. Otherwise, aborted
-    // messages could accumulate without limit behind one message that keeps waiting.
+    // Remove the rejected messages when they make up more than half of the backlog. Otherwise, aborted messages could
+    // accumulate without limit behind one message that keeps waiting.
     if (this.#backlog.length - this.#waiting <= this.#waiting) return
     const backlog = new Deque<PendingMessage>()
     for (const pending of this.#backlog) if (!pending.isSettled) backlog.push(pending)
     this.#backlog = backlog
   }
 
-  /** Rejects the messages whose deadline is at or before `now`, and sets the timer for the next deadline. */
   readonly #expire = (now: number): void => {
-    // Expire the backlog (the messages that wait for capacity) first. Expiring admitted messages frees capacity, which must not
-    // go to backlog messages that have already timed out.
+    // Expire the backlog first. Expiring admitted messages frees capacity, which must not go to messages that have
+    // already timed out.
     for (let first = this.#backlog.peek(); first !== undefined && this.#backlogDeadline(first) <= now; first = this.#backlog.peek())
       first.reject(publishTimeoutError(this.#topic.name, this.#limits.publishTimeoutMs))
     for (const batcher of this.#batchers) batcher.expire(now)

@@ -11,10 +11,8 @@ import type { ResolvedOptions } from './options.ts'
 
 /**
  * Acknowledges messages with as few calls as possible, because the broker is slow with individual acknowledgements.
- * Returns the number of calls.
- *
- * `firstRemainingTag` is the delivery tag of the first message that must stay unacknowledged. All messages before that
- * tag are acknowledged with a single call.
+ * Returns the number of calls. One call covers all messages before `firstRemainingTag`, which is the delivery tag of
+ * the first message that must stay unacknowledged.
  */
 export function acknowledge(channel: Channel, messages: readonly ConsumeMessage[], firstRemainingTag: number): number {
   let calls = 0
@@ -56,21 +54,14 @@ export async function flushAcknowledgements(channel: Channel, options: ResolvedO
 }
 
 export interface QueueState {
-  /** The number of messages that are ready for delivery. */
   readonly ready: number
   readonly consumers: number
 }
 
-/**
- * How long the broker waits for a quorum queue to report its counts, in milliseconds. After this time, the broker
- * reports zero messages and zero consumers.
- */
+/** If a quorum queue does not report its counts within this time, the broker reports zero messages and consumers. */
 const countMsMax = 250
 
-/**
- * Returns the numbers of ready messages and consumers of a queue. A slow response with zero counts may only mean that
- * the queue was too busy to respond, so the query is then retried for up to `timeoutMs`.
- */
+/** A slow response with zero counts may only mean that the queue was too busy, so it is retried for up to `timeoutMs`. */
 export async function queueStateOf(channel: Channel, options: ResolvedOptions, queue: string): Promise<QueueState> {
   const action = `inspecting queue '${queue}'`
   const deadline = performance.now() + options.timeoutMs
@@ -79,9 +70,8 @@ export async function queueStateOf(channel: Channel, options: ResolvedOptions, q
     const { messageCount: ready, consumerCount: consumers } = await brokerCall(options, action, channel.checkQueue(queue))
     const repliedAt = performance.now()
     if (ready > 0 || consumers > 0 || repliedAt - sentAt < countMsMax) return { ready, consumers }
-    // A slow response may mean that the queue was too busy to report its counts, but network latency could also explain it. So
-    // measure the round-trip time with a call that involves no queue. Never rely on a single slow call, since this process may
-    // have been paused.
+    // Network latency could also explain a slow response. So measure the round-trip time with a call that involves no
+    // queue. Never rely on a single slow call, since this process may have been paused.
     await brokerCall(options, action, channel.cancel('nobody'))
     roundTripMs = Math.min(roundTripMs, performance.now() - repliedAt)
     if (attempt === 0) continue
@@ -93,10 +83,7 @@ export async function queueStateOf(channel: Channel, options: ResolvedOptions, q
 const timeoutError = ({ target, timeoutMs }: ResolvedOptions, action: string): HeadraceError =>
   new HeadraceError('engine-timeout', `RabbitMQ at ${target.address} did not answer within ${timeoutMs} ms while ${action}.`)
 
-/**
- * Applies the timeout to a broker call, and translates its errors. `action` describes the call for error messages, for
- * example 'declaring queue x'.
- */
+/** Applies the timeout, and translates the errors. `action` describes the call, for example 'declaring queue x'. */
 export async function brokerCall<T>(options: ResolvedOptions, action: string, work: Promise<T>, release?: Release<T>): Promise<T> {
   const { target, timeoutMs } = options
   const onTimeout = (): never => {
@@ -110,8 +97,8 @@ export async function brokerCall<T>(options: ResolvedOptions, action: string, wo
 }
 
 /**
- * Opens a channel. Uses an overflow connection if this connection has reached the broker's channel limit. Errors on the
- * channel are reported through its calls and its 'close' event.
+ * Uses an overflow connection at the broker's channel limit. Errors on the channel are reported through its calls and
+ * its 'close' event.
  */
 export async function openChannel(connection: RabbitConnection, options: ResolvedOptions): Promise<Channel> {
   const model = await connection.acquire(options.timeoutMs)
@@ -126,10 +113,7 @@ export async function openChannel(connection: RabbitConnection, options: Resolve
   return channel ?? openChannel(connection.overflowConnection(), options)
 }
 
-/**
- * Closes a channel if it is still open. The broker returns the channel's unacknowledged messages to their queues, in
- * order. Never rejects.
- */
+/** The broker returns the channel's unacknowledged messages to their queues, in order. Never rejects. */
 export async function closeChannel(options: ResolvedOptions, channel: Channel): Promise<void> {
   const closed = new Promise((resolve) => {
     // Also listen for the 'close' event, because `channel.close()` never settles if the connection is lost during the call.

@@ -32,19 +32,13 @@ import type { ResolvedOptions } from './options.ts'
 
 const reconnectBaseMs = 50
 const reconnectMaxMs = 5_000
-/** A connection that stayed open for this long counts as stable, and resets the reconnect backoff. */
+/** A connection that stayed open for this long resets the reconnect backoff. */
 const stableMs = 5_000
 const closeTimeoutMs = 2_000
-/**
- * The maximum number of connections per role (publisher or consumer). More than one is needed only if the broker's
- * `channel_max` is too low.
- */
+/** The limit per role, publisher or consumer. More than one connection is needed only if `channel_max` is too low. */
 const connectionsMax = 64
 
-/**
- * `lost` is emitted when the connection has ended. `blocked` and `unblocked` are emitted when the broker stops and
- * resumes accepting messages.
- */
+/** `blocked` and `unblocked` are emitted when the broker stops and resumes accepting messages. */
 interface ConnectionEvents {
   lost: []
   blocked: []
@@ -58,7 +52,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #overflow: RabbitConnection | null = null
   readonly #waiters = new Set<Deferred<ChannelModel>>()
   readonly #lifetime = new Lifetime(queueClosed)
-  /** The `Lifetime` object of the most recently created socket. This lifetime starts before the socket connects. */
+  /** Belongs to the most recent socket, and starts before the socket connects. */
   #socketLifetime = new Lifetime()
   #model: ChannelModel | null = null
   #isConnecting = false
@@ -90,13 +84,12 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     return this.#blockedReason
   }
 
-  /** Calls `listener` when the broker reports that it has stopped accepting messages. Returns a function that removes the listener. */
   onBlocked(listener: () => void): () => void {
     this.on('blocked', listener)
     return () => this.off('blocked', listener)
   }
 
-  /** The number of times that this connection and its overflow connections (for channels beyond the channel limit) have reconnected. */
+  /** Includes the overflow connections. */
   get reconnects(): number {
     return Math.max(0, this.#openCount - 1) + (this.#overflow?.reconnects ?? 0)
   }
@@ -105,10 +98,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     return this.#lastError
   }
 
-  /**
-   * Returns the open connection, and connects first if necessary. Rejects after `timeoutMs`, or immediately if the
-   * broker refuses access.
-   */
+  /** Connects if necessary. Rejects after `timeoutMs`, or immediately if the broker refuses access. */
   async acquire(timeoutMs: number): Promise<ChannelModel> {
     this.#lifetime.throwIfClosed()
     if (this.#model !== null) return this.#model
@@ -124,7 +114,6 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     }
   }
 
-  /** Returns the additional connection that is used for channels beyond this connection's channel limit. */
   overflowConnection(): RabbitConnection {
     this.#lifetime.throwIfClosed()
     if (this.#number >= connectionsMax)
@@ -177,9 +166,9 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   }
 
   /**
-   * Opens the connection. Aborting `signal` destroys the socket with an error, which makes amqplib close its channels
-   * and stop its heartbeats. amqplib itself would only end the socket, and an unresponsive peer could then keep it half
-   * open for minutes.
+   * Aborting `signal` destroys the socket with an error, which makes amqplib close its channels and stop its
+   * heartbeats. amqplib itself would only end the socket, and an unresponsive peer could then keep it half open for
+   * minutes.
    */
   #open(signal: AbortSignal): Promise<ChannelModel> {
     const { target, tls, connectTimeoutMs, heartbeatSeconds } = this.#options
@@ -240,10 +229,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     this.emit('lost')
   }
 
-  /**
-   * Emits one process warning about the broker's channel limit. The failed calls cannot report the cause, because they
-   * only see that their channel was closed.
-   */
+  /** The failed calls cannot report the broker's channel limit, because they only see that their channel was closed. */
   #warnOfLimit({ message }: HeadraceError): void {
     if (!this.#hasWarnedOfLimit) process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CHANNEL_LIMIT' })
     this.#hasWarnedOfLimit = true
@@ -254,10 +240,7 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   }
 }
 
-/**
- * Combines all writes to the socket during one tick, and sends them at the end of that tick. amqplib writes each frame
- * separately, which costs a system call and often a network packet.
- */
+/** Combines the writes of one tick. amqplib writes each frame separately, which costs a system call and often a packet. */
 function coalesceWrites(socket: Socket): void {
   const write = socket.write.bind(socket) as (...args: unknown[]) => boolean
   let corked = false

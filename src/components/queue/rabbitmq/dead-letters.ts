@@ -37,7 +37,7 @@ const reasonHeader = 'headrace:death-message'
 const attemptsHeader = 'headrace:attempts'
 const diedHeader = 'headrace:died-at'
 
-/** The headers that are removed from a dead letter when it is redriven. Removing them also resets the message's attempt count. */
+/** A redrive removes these headers, which also resets the message's attempt count. */
 const clearedDeadLetterHeaders = Object.fromEntries(
   [deadLetterNameHeader, positionHeader, codeHeader, reasonHeader, attemptsHeader, crashesHeader, diedHeader].map((name) => [
     name,
@@ -46,12 +46,9 @@ const clearedDeadLetterHeaders = Object.fromEntries(
 )
 
 export interface DeadLettersHost extends InspectionHost, Partitioning {
-  /** Publishes messages. Rejects unless the broker confirms all of them. */
+  /** Rejects unless the broker confirms all messages. */
   sendConfirmed(messages: readonly Outgoing[]): Promise<void>
-  /**
-   * Records an operator's action for the clients that track the status of these messages. Never rejects, because the
-   * action has already taken effect even if it cannot be recorded.
-   */
+  /** Records an operator's action in the statuses. Never rejects, because the action has already taken effect. */
   noteChange(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void>
 }
 
@@ -59,7 +56,7 @@ interface DeadLetterEntry {
   readonly raw: ConsumeMessage
   readonly deadLetterName: string
   readonly partition: number
-  /** The reason why the broker moved the message to the dead letters. Undefined if the broker did not evict the message. */
+  /** Undefined if the broker did not evict the message. */
   readonly eviction: Eviction | undefined
 }
 
@@ -68,12 +65,9 @@ export class DeadLetters {
   readonly #queue: string
   readonly #group: string
   readonly #counts: InspectionSafeCounts
-  /**
-   * Serializes the calls in this process, so that only one call at a time asks the broker for the lock that is needed
-   * to inspect the topic's queues.
-   */
+  /** Only one call of this process at a time asks the broker for the inspection lock. */
   readonly #mutex = new Semaphore(1)
-  /** The timestamp in the name of the most recent dead letter, in microseconds since 1970. It increases with every dead letter. */
+  /** The timestamp in the name of the most recent dead letter. It increases with every dead letter. */
   #lastDiedUs = 0
   #wasFull = false
 
@@ -84,10 +78,7 @@ export class DeadLetters {
     this.#queue = deadLetterQueueName(host.name, group)
   }
 
-  /**
-   * Stores a dead letter durably. `raw` is the original AMQP message, or null. It is passed if it may contain more
-   * information than `message`.
-   */
+  /** Stores a dead letter durably. `raw` is passed if it may contain more information than `message`. */
   async add(message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void> {
     this.#lastDiedUs = Math.max(this.#lastDiedUs + 1, Date.now() * 1_000)
     const { position, redriven } = message
@@ -110,8 +101,8 @@ export class DeadLetters {
       { exchange: '', routingKey: this.#queue, content: raw === null ? Buffer.from(message.body) : raw.content, properties },
     ]
     const send = (): Promise<Confirmation[]> => this.#host.publisher.send(outgoing)
-    // If the dead letter queue was full, wait until this process has finished any inspection of it. An inspection holds messages
-    // unacknowledged. They do not count towards the queue's length during that time, but they need their space again afterwards.
+    // If the queue was full, wait for any inspection by this process. The messages that an inspection holds do not
+    // count towards the queue's length, but they need their space again afterwards.
     const confirmations = await (this.#wasFull ? this.#mutex.use(send) : send())
     this.#wasFull = confirmations[0] === 'refused'
     checkConfirmed(outgoing, confirmations)
@@ -141,8 +132,7 @@ export class DeadLetters {
       let latest = 0
       const chosen = requested
         .map((entry) => {
-          // A dead letter that was not added by a consumer has no record of the message's original position in its partition.
-          // Sort it behind the dead letters that precede it in this list.
+          // A dead letter that no consumer added has no original position. Sort it behind those that precede it in this list.
           const first = headerNumber(entry.raw, firstPositionHeader) ?? latest
           latest = Math.max(latest, first)
           return { ...entry, first }
@@ -193,10 +183,7 @@ export class DeadLetters {
     return this.#mutex.use(() => browse(this.#host, this.#queue, (messages, remove) => run(this.#toEntries(messages), remove)))
   }
 
-  /**
-   * Parses the dead letters and assigns their names. A name always refers to the same dead letter, regardless of which
-   * others have been dropped. Identical copies get a numeric suffix.
-   */
+  /** A name always refers to the same dead letter, whichever others are dropped. Identical copies get a numeric suffix. */
   #toEntries(messages: readonly ConsumeMessage[]): DeadLetterEntry[] {
     const copies = new Map<string, number>()
     const own = [this.#queue, evictedQueueName(this.#queue)]
@@ -231,8 +218,8 @@ export class DeadLetters {
 }
 
 /**
- * Returns the index of the first dead letter after the named one. If the named dead letter has been removed, uses the
- * timestamp in its name to find the first later entry. If the name has no timestamp, returns 0.
+ * If the named dead letter has been removed, the timestamp in its name finds the first later entry. Without a
+ * timestamp, returns 0.
  */
 function indexAfter(entries: readonly DeadLetterEntry[], name: string): number {
   const found = entries.findIndex(({ deadLetterName }) => deadLetterName === name)
@@ -243,10 +230,9 @@ function indexAfter(entries: readonly DeadLetterEntry[], name: string): number {
 }
 
 /**
- * The time at which a message became a dead letter, in microseconds since 1970. When a consumer stops, a broker policy
- * may evict messages to the dead letters. The broker records the time of an eviction only in whole seconds. An evicted
- * message is dated to the end of that second, so that it sorts after the dead letters that the consumer added in the
- * same second.
+ * When a consumer stops, a policy may evict messages to the dead letters, and the broker records that time only in
+ * whole seconds. An evicted message is dated to the end of its second, so that it sorts after the dead letters that the
+ * consumer added in the same second.
  */
 const diedUsOf = ({ deadLetterName, raw, eviction }: DeadLetterEntry): number =>
   timeInName(deadLetterName) ?? (headerNumber(raw, diedHeader) ?? (eviction === undefined ? 0 : eviction.at + 999)) * 1_000
@@ -254,19 +240,15 @@ const diedUsOf = ({ deadLetterName, raw, eviction }: DeadLetterEntry): number =>
 const evictionMessage = ({ queue, reason }: Eviction): string =>
   `RabbitMQ removed the message from '${queue}' (${reason}). Its handler may never have run. Exempt the queues headrace:* from that policy, and redrive the message.`
 
-/**
- * Returns the timestamp in a dead letter's name. Returns null for names from earlier releases and other programs, which
- * contain no timestamp.
- */
+/** Returns null for names from earlier releases and other programs, which contain no timestamp. */
 function timeInName(name: string): number | null {
   const digits = /^d(\d{16})-/.exec(name)?.[1]
   return digits === undefined ? null : Number(digits)
 }
 
 /**
- * Returns the name that identifies a dead letter. The name is derived from a hash of the message in two cases: if
- * another program stored the dead letter without a name, or if the stored name starts with a dash. Names that start
- * with a dash are not unique: Headrace 0.1.0 and 0.2.0 could give the same one to several dead letters without a key.
+ * The name is a hash of the message if another program stored it without a name, or if the stored name starts with a
+ * dash. Headrace 0.1.0 and 0.2.0 could give the same such name to several dead letters without a key.
  */
 function nameOf(raw: ConsumeMessage): string {
   const name = headerText(raw, deadLetterNameHeader)

@@ -19,23 +19,13 @@ import { intakeName, delayQueueName, delayStepsMs } from './topology.ts'
 import { headerText, type Properties } from './message-format.ts'
 
 const dueHeader = 'headrace:due'
-/**
- * The header that names the queue to which a delayed message is finally delivered. Without this header, the message
- * goes to the partition of its key.
- */
+/** Names the message's target queue. Without this header, the message goes to the partition of its key. */
 const targetHeader = 'headrace:to'
-/** The headers that are removed from a message when its delay has ended. */
 export const clearedDelayHeaders: Readonly<Record<string, undefined>> = { [dueHeader]: undefined, [targetHeader]: undefined }
 
-/**
- * How long before its due time a delayed message returns to the topic's intake queue, in milliseconds. The message is
- * late if the broker needs longer than this to move it.
- */
+/** A message returns to the intake this long before it is due. It is late if the broker needs longer to move it. */
 const earlyMs = 250
-/**
- * A delayed message whose due time is at most this many milliseconds ahead is buffered in memory, instead of being sent
- * to another delay queue.
- */
+/** A message that is due within this time is buffered in memory, instead of being sent to another delay queue. */
 const bufferMs = earlyMs + (delayStepsMs[0] as number)
 /**
  * When a delayed message arrives after its due time, messages that belong before it may still follow. Delivery
@@ -44,13 +34,9 @@ const bufferMs = earlyMs + (delayStepsMs[0] as number)
 const quietMs = 50
 const quietMaxMs = 500
 
-/**
- * The send time of the most recent delayed message, in microseconds since 1970. It increases with every message, so it
- * records the order of sending, even across a restart.
- */
+/** Increases with every message, and counts from 1970, so it records the order of sending even across a restart. */
 let lastSentUs = 0
 
-/** Builds an outgoing message that is delayed until `dueAt`, in milliseconds since 1970. */
 export function toDelayed(topic: string, content: Buffer, properties: Properties, dueAt: number, target?: string): Outgoing {
   lastSentUs = Math.max(lastSentUs + 1, Date.now() * 1_000)
   const headers = {
@@ -61,14 +47,14 @@ export function toDelayed(topic: string, content: Buffer, properties: Properties
   return { exchange: '', routingKey: nextDelayQueue(topic, dueAt), content, properties: { ...properties, headers } }
 }
 
-/** Returns the name of the next delay queue for a message, or the name of the topic's intake queue if the delay has almost ended. */
+/** Returns the intake if the delay has almost ended. */
 export function nextDelayQueue(topic: string, dueAt: number): string {
   const leftMs = dueAt - Date.now()
   const wait = delayStepsMs.findLast((ms) => ms <= leftMs - earlyMs)
   return wait === undefined ? intakeName(topic) : delayQueueName(topic, wait)
 }
 
-/** Returns the due time of a delayed message, in milliseconds since 1970. Returns 0 if the message is not delayed. */
+/** Returns milliseconds since 1970, or 0 if the message is not delayed. */
 export const dueAtOf = (raw: Message): number => Math.floor(Number(headerText(raw, dueHeader) ?? 0)) || 0
 
 export const targetQueueOf = (raw: Message): string | undefined => headerText(raw, targetHeader)
@@ -76,14 +62,13 @@ export const targetQueueOf = (raw: Message): string | undefined => headerText(ra
 interface BufferedMessage {
   readonly raw: ConsumeMessage
   readonly dueAt: number
-  /** The due time followed by the send time. Messages with the same due time sort in the order in which they were sent. */
+  /** The due time followed by the send time. */
   readonly sortKey: string
 }
 
 /**
- * Buffers delayed messages whose due time is very near, or has already passed because no consumer was running. The
- * messages come from the topic's input queue (the intake). Releases the messages at their due time, in their original
- * order.
+ * Buffers the messages from the intake whose due time is very near, or has passed because no consumer was running.
+ * Releases the messages at their due time, in their original order.
  */
 export class DueBuffer {
   readonly #onDue: (due: readonly ConsumeMessage[]) => void
@@ -91,23 +76,17 @@ export class DueBuffer {
   #buffered: BufferedMessage[] = []
   #timer: NodeJS.Timeout | undefined
   #timerAt = Number.POSITIVE_INFINITY
-  /**
-   * Tracks a burst of delayed messages that arrive after their due time. Holds the arrival times of the burst's first
-   * and most recent messages. Null if there is no such burst.
-   */
+  /** The arrival times of the first and the latest message of a burst of late messages. Null without such a burst. */
   #lateArrivals: { readonly since: number; readonly last: number } | null = null
 
-  /** `onDue` receives the messages, in order, when their due time is reached. It is no longer called after `ended` has aborted. */
+  /** `onDue` is no longer called after `ended` has aborted. */
   constructor(onDue: (due: readonly ConsumeMessage[]) => void, ended: AbortSignal) {
     this.#onDue = onDue
     this.#ended = ended
     ended.addEventListener('abort', () => clearTimeout(this.#timer), { once: true })
   }
 
-  /**
-   * Adds a message to the in-memory buffer of delayed messages that are almost due. Returns false if the message is not
-   * delayed, or if its due time is more than `bufferMs` ahead.
-   */
+  /** Returns false if the message is not delayed, or if its due time is more than `bufferMs` ahead. */
   tryAdd(raw: ConsumeMessage): boolean {
     const dueAt = dueAtOf(raw)
     const now = Date.now()
@@ -118,10 +97,6 @@ export class DueBuffer {
     return true
   }
 
-  /**
-   * Sets a timer for the given time to forward the buffered messages whose delay has ended. Does nothing if an earlier
-   * timer is already set.
-   */
   #scheduleFlush(at: number): void {
     if (at >= this.#timerAt || this.#ended.aborted) return
     clearTimeout(this.#timer)
@@ -137,8 +112,7 @@ export class DueBuffer {
     if (this.#lateArrivals !== null) {
       const { since, last } = this.#lateArrivals
       const quietAt = Math.min(last + quietMs, since + quietMaxMs)
-      // While overdue delayed messages arrive in a burst, wait for the rest of the burst. Stop waiting if `now` is before the
-      // start of the burst (`since`), because the clock was then set back.
+      // Wait for the rest of a burst of late messages. If `now` is before `since`, the clock was set back.
       if (now < quietAt && now >= since) return this.#scheduleFlush(quietAt)
       this.#lateArrivals = null
     }
@@ -149,5 +123,4 @@ export class DueBuffer {
   }
 }
 
-/** Returns true if the broker has moved the message from a delay queue to the topic's input queue (the intake). */
 const isFromDelayQueue = (raw: ConsumeMessage): boolean => raw.properties.headers?.['x-death'] !== undefined

@@ -18,18 +18,15 @@ import { idOf, messageFrom, partitionFor, republishProperties } from './message-
 type Visitor = (messages: readonly ConsumeMessage[], remove: RemoveMessages) => Promise<void>
 
 /**
- * The options for reading a delay queue in order to list its messages. A message cannot be delivered while a listing
- * holds it. A listing therefore waits only briefly for messages that were counted but may since have left the queue.
+ * A message cannot be delivered while a listing holds it. A listing therefore waits only briefly for messages that were
+ * counted but may since have left the queue.
  */
 const quickBrowse: BrowseOptions = { ...browseWholeQueue, quietMs: 100 }
 
 export class DelayedMessages {
   readonly #host: DeadLettersHost
   readonly #counts: InspectionSafeCounts
-  /**
-   * Serializes the calls in this process, so that only one call at a time asks the broker for the lock that allows
-   * inspecting the topic's queues.
-   */
+  /** Only one call of this process at a time asks the broker for the inspection lock. */
   readonly #mutex = new Semaphore(1)
 
   constructor(host: DeadLettersHost) {
@@ -37,10 +34,7 @@ export class DelayedMessages {
     this.#counts = new InspectionSafeCounts(host)
   }
 
-  /**
-   * Counts the delayed messages. Includes all ready messages in the topic's input queue (the intake), because the
-   * broker's count does not show which of them are still delayed.
-   */
+  /** Includes all ready messages in the intake, because the broker's count does not show which of them are delayed. */
   async count(channel: Channel): Promise<number> {
     const { name, options } = this.#host
     const waiting = await this.#countDelayQueues(channel)
@@ -48,9 +42,8 @@ export class DelayedMessages {
   }
 
   /**
-   * Lists a group's messages in the delay queues. Does not browse the topic's input queue, which also contains messages
-   * from other clients. Browsing counts as a delivery, so a `delivery-limit` policy could evict those messages and
-   * change their order.
+   * Does not browse the intake, which also contains messages from other clients. Browsing counts as a delivery, so a
+   * `delivery-limit` policy could evict those messages and change their order.
    */
   async list(group: string, limit: number): Promise<QueueMessage[]> {
     const { name, consuming, options } = this.#host
@@ -88,10 +81,7 @@ export class DelayedMessages {
     return moved.length > 0
   }
 
-  /**
-   * Cancels the delayed messages with these ids. A message that has already reached a partition belongs to that
-   * partition's consumer, and is not cancelled.
-   */
+  /** A message that has already reached a partition belongs to that partition's consumer, and is not cancelled. */
   async cancel(ids: readonly string[]): Promise<number> {
     const removed = await this.#remove(ids, async () => {})
     await this.#noteChange('cancelled', removed, null)
@@ -106,10 +96,7 @@ export class DelayedMessages {
       await host.noteChange(group, change, changed.filter((raw) => groupOf(raw) === group).map(read))
   }
 
-  /**
-   * Removes the delayed messages with these ids, and returns them. Waits for `beforeRemove` to finish before it removes
-   * the messages from their queue.
-   */
+  /** Returns the removed messages. They stay in their queue until `beforeRemove` has finished. */
   async #remove(ids: readonly string[], beforeRemove: (messages: readonly ConsumeMessage[]) => Promise<void>): Promise<ConsumeMessage[]> {
     const removed: ConsumeMessage[] = []
     const missing = new Set(ids)
@@ -120,17 +107,16 @@ export class DelayedMessages {
       removed.push(...chosen)
       for (const raw of chosen) missing.delete(idOf(raw) ?? '')
     }
-    // Hold the topic's inspection lock until all of its queues have been searched. Otherwise, another process could move a
-    // message to a queue that has already been searched.
+    // Hold the lock until all queues have been searched. Otherwise, another process could move a message to a queue
+    // that has already been searched.
     const browseAll = async (lockChannel: Channel): Promise<void> => {
       const browseOptions = { ...browseWholeQueue, lockChannel }
       await this.#browseDelayQueues(take, browseOptions)
-      // Search the topic's input queue (the intake) even if all ids have been found, because a message that was published twice
-      // with the same id has two copies.
+      // Search the intake even if all ids have been found, because a message that was published twice has two copies.
       await this.#browseIntake({ ...browseOptions, prefetch: intakePrefetch }, take)
       if (missing.size === 0) return
-      // Search the topic's whole input queue if it has more messages than the first search could prefetch. This may reorder the
-      // queue, but overlooking a message that must be removed would be worse, because it would be delivered.
+      // Search the whole intake if the first search could not prefetch all of it. This may reorder the queue, but
+      // delivering a message that must be removed would be worse.
       const { ready } = await queueStateOf(lockChannel, this.#host.options, intakeName(this.#host.name))
       if (ready > intakePrefetch) await this.#browseIntake(browseOptions, take)
     }
@@ -155,10 +141,8 @@ export class DelayedMessages {
   }
 
   /**
-   * Browses the delayed messages in the topic's input queue (the intake). Delayed messages pass through that queue
-   * between two delay queues, and stay there while the topic has no consumer. Fetching more than `intakePrefetch`
-   * messages without acknowledging them can reorder them. So search within that limit first, and exceed it only if some
-   * wanted messages were not found.
+   * Delayed messages pass through the intake between two delay queues, and stay there while the topic has no consumer.
+   * Holding more than `intakePrefetch` messages can reorder them, so exceed that limit only if messages were not found.
    */
   async #browseIntake(browseOptions: BrowseOptions, visit: Visitor): Promise<void> {
     const waiting: Visitor = (messages, remove) =>

@@ -8,13 +8,11 @@ import { escapeForDisplay } from '../../../std/text/escape.ts'
 import { errorMessage, fieldOf } from '../../../std/errors/thrown-values.ts'
 import type { ResolvedOptions, BrokerTarget } from './options.ts'
 
-/** Returns the broker's AMQP reply code from an amqplib error, or null if the error has no such code. */
 export function replyCode(error: unknown): number | null {
   const code = fieldOf(error, 'code')
   return typeof code === 'number' ? code : null
 }
 
-/** Translates an error that occurred while opening a connection. */
 export function connectError(target: BrokerTarget, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
@@ -46,7 +44,7 @@ export function connectError(target: BrokerTarget, error: unknown): HeadraceErro
   return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${target.redact(text)}. Start it, or correct its address.`)
 }
 
-/** Translates the error of a call on a channel. `action` describes the call for the error message, for example 'declaring queue x'. */
+/** `action` describes the call for the error message, for example 'declaring queue x'. */
 export function channelError(target: BrokerTarget, action: string, error: unknown): HeadraceError {
   if (HeadraceError.is(error)) return error
   const where = `RabbitMQ at ${target.address}`
@@ -71,16 +69,13 @@ export function channelError(target: BrokerTarget, action: string, error: unknow
   }
 }
 
-/** Returns true if the channel limit of a user or a broker node was reached. The broker closes the connection in that case. */
+/** The broker closes the connection when the channel limit of a user or a node is reached. */
 export const isChannelLimit = (error: unknown): boolean => errorMessage(error).includes('number of channels opened')
 
-/** Returns true if a connection has reached the broker's `channel_max`. amqplib counts the channels and enforces this limit itself. */
+/** amqplib counts the channels of a connection, and enforces the broker's `channel_max` itself. */
 export const isOutOfChannels = (error: unknown): boolean => errorMessage(error).includes('No channels left')
 
-/**
- * Emits a process warning if the broker has closed a channel because a message stayed unacknowledged for too long. No
- * call would otherwise report this error.
- */
+/** Warns if the broker has closed a channel because a message stayed unacknowledged for too long. No call reports this. */
 export function warnOfTimeout({ target, consumerTimeoutMs }: ResolvedOptions, error: unknown): void {
   const ms = /acknowledgement .* timed out\. Timeout value used: (\d+) ms/.exec(errorMessage(error))?.[1]
   if (ms === undefined) return
@@ -92,16 +87,12 @@ export function warnOfTimeout({ target, consumerTimeoutMs }: ResolvedOptions, er
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CONSUMER_TIMEOUT' })
 }
 
-/**
- * Emits a process warning that a target queue is full. Used by background tasks that move messages and have no caller
- * to report to. `action` describes the messages that do not fit.
- */
+/** For background tasks, which have no caller to report to. `action` describes the messages that do not fit. */
 export function warnOfFull({ target }: ResolvedOptions, action: string): void {
   const message = `RabbitMQ at ${target.address} has no capacity for ${action}. The messages stay on the broker. Consume or drop the messages that fill the target queue, or raise the max-length of its policy.`
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_QUEUE_FULL' })
 }
 
-/** Extracts the broker's reason from the message of an amqplib error. */
 export function brokerReasonOf(text: string): string {
   return (/with message "(.*)"\.?$/.exec(text)?.[1] ?? text).replace(/\.$/, '')
 }

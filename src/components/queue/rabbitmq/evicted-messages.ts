@@ -1,7 +1,7 @@
 /**
  * Restores the messages that a RabbitMQ `delivery-limit` policy evicts from a dead letter queue or from a topic's
- * intake (input) queue. Every inspection of a queue counts as a delivery. Other queues pass their evicted messages on,
- * but these two queues have nowhere to pass them.
+ * intake. Every inspection of a queue counts as a delivery. Other queues pass their evicted messages on, but these two
+ * queues have nowhere to pass them.
  *
  * Each of the two queues therefore evicts to a companion queue (`…:evicted`), which evicts back to the original queue.
  * The broker allows such a cycle only if a client has rejected the message along the way, so this file rejects the
@@ -23,10 +23,7 @@ import { evictedQueueName, hasEvictedQueue } from './topology.ts'
 
 /** The largest number of messages that can be rejected at once without the broker changing their order. */
 const rejectedMax = 32
-/**
- * Two times for restoring messages that RabbitMQ has evicted from a queue, in milliseconds. The queue is polled every
- * `pollMs` to see whether the messages are back. The wait ends if no message has arrived for `quietMs`.
- */
+/** The wait for restored messages ends if no message has arrived for this long. */
 const quietMs = 1_000
 const pollMs = 10
 
@@ -34,7 +31,7 @@ export interface Eviction {
   readonly queue: string
   /** The reason that the broker recorded for the eviction: 'delivery_limit', 'expired', 'maxlen' or 'rejected'. */
   readonly reason: string
-  /** The time at which the broker evicted the message from the queue, in milliseconds since 1970, with a resolution of one second. */
+  /** In milliseconds since 1970, with a resolution of one second. */
   readonly at: number
   /** How many times the message has been evicted from this queue for this reason. */
   readonly count: number
@@ -42,10 +39,7 @@ export interface Eviction {
   readonly isExpiredBySender: boolean
 }
 
-/**
- * Returns the occasions on which the broker removed this message from a queue, newest first. They are read from the
- * message's `x-death` header. Invalid entries are skipped, because any client can write this header.
- */
+/** Reads the `x-death` header, newest eviction first. Invalid entries are skipped, because any client can write it. */
 export function evictionsOf({ properties }: Message): Eviction[] {
   const deaths: unknown = properties.headers?.['x-death']
   if (!Array.isArray(deaths)) return []
@@ -64,9 +58,8 @@ export function evictionsOf({ properties }: Message): Eviction[] {
 }
 
 /**
- * Consumes the queue that holds the messages that RabbitMQ has evicted from another queue, until the channel closes.
- * Rejects each message, which makes the broker route it back to its original queue. A message that expired because its
- * sender had set `expiration` is dropped instead. Returns a function that reports how many messages have been rejected.
+ * Rejects the messages in the companion queue until the channel closes. A message that expired because its sender had
+ * set `expiration` is dropped instead. Returns a function that reports how many messages have been rejected.
  */
 export async function rejectEvicted(channel: Channel, options: ResolvedOptions, queue: string): Promise<() => number> {
   let rejected = 0
@@ -85,7 +78,7 @@ export async function rejectEvicted(channel: Channel, options: ResolvedOptions, 
   return () => rejected
 }
 
-/** Returns the number of messages that a `delivery-limit` policy has evicted from a queue, and that are waiting to be moved back. */
+/** Counts the messages in the companion queue. */
 export async function countEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<number> {
   try {
     return (await withChannel(connection, options, (channel) => queueStateOf(channel, options, evictedQueueName(queue)))).ready
@@ -95,13 +88,12 @@ export async function countEvicted(connection: RabbitConnection, options: Resolv
   }
 }
 
-/** True if the error says that a queue does not exist. A topic from an earlier release has no queues for evicted messages. */
+/** A topic from an earlier release has no companion queues. */
 const isMissing = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
 
 /**
- * Moves the messages that a `delivery-limit` policy has evicted back to their queue. Resolves when all of them are
- * back, or when no more arrive. `expected` is the number of messages that the queue is known to have. It is needed
- * because a message that is in transit between two queues is counted in neither.
+ * Resolves when all evicted messages are back, or when no more arrive. `expected` is the number of messages that the
+ * queue is known to have. It is needed because a message in transit between two queues is counted in neither.
  */
 export async function restoreEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string, expected = 0): Promise<void> {
   if (!hasEvictedQueue(queue)) return

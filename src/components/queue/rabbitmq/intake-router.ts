@@ -35,19 +35,13 @@ export class IntakeRouter {
     this.#host = host
   }
 
-  /**
-   * Starts routing messages from the topic's intake queue to their destination queues. Routing continues until `stop`
-   * is called, and resumes after a lost connection.
-   */
+  /** Routing continues until `stop` is called, and resumes after a lost connection. */
   start(): void {
     if (!this.#isStarted) detach(this.#run())
     this.#isStarted = true
   }
 
-  /**
-   * Stops routing messages from the topic's input queue. Resolves when the messages in flight have reached their
-   * destination queues, because the next process that routes would otherwise forward them again.
-   */
+  /** Resolves when the messages in flight have arrived, because the next router would otherwise forward them again. */
   stop(): Promise<void> {
     return this.#lifetime.close()
   }
@@ -67,10 +61,7 @@ export class IntakeRouter {
     }
   }
 
-  /**
-   * Consumes the topic's intake queue, whose messages still have to be routed to their destination queues. Ends when
-   * the channel closes, the broker cancels the consumer, or `stop` is called.
-   */
+  /** Ends when the channel closes, the broker cancels the consumer, or `stop` is called. */
   async #serve(channel: Channel): Promise<void> {
     const { options, name } = this.#host
     const session = new Lifetime()
@@ -85,8 +76,7 @@ export class IntakeRouter {
     }
     const dueBuffer = new DueBuffer((due) => due.forEach(forward), session.signal)
     try {
-      // Declare the queue that receives the messages which a broker policy evicts. It may be missing if the topic is from an
-      // earlier release and was opened with `find` instead of `declare`.
+      // This queue may be missing if the topic is from an earlier release, and was opened with `find`.
       await declareEvicted(channel, options, intakeName(name))
       await rejectEvicted(channel, options, intakeName(name))
       await brokerCall(options, 'setting the prefetch', channel.prefetch(intakePrefetch))
@@ -109,7 +99,7 @@ export class IntakeRouter {
     }
   }
 
-  /** Determines the next destination of a message. `route` is called to route the message again as if it had just been delivered. */
+  /** `route` is called to route the message again as if it had just been delivered. */
   #nextHop(raw: ConsumeMessage, route: (raw: ConsumeMessage) => void): Omit<ForwardedMessage, 'raw'> {
     const { name } = this.#host
     const { content } = raw
@@ -130,8 +120,8 @@ export class IntakeRouter {
       return { outgoing: to('', delayQueue, {}), dropIfUnroutable: false, reroute }
     }
     const target = targetQueueOf(raw)
-    // A message that names a target queue is a retry for a single consumer group. The message may be dropped if that queue is
-    // missing, because a group's queues are deleted only when its messages are no longer needed.
+    // A message with a target queue is a retry for a single group. It may be dropped if that queue is missing, because
+    // a group's queues are deleted only when its messages are no longer needed.
     if (target?.startsWith(queuePrefix(name)) === true) return { outgoing: to('', target), dropIfUnroutable: true }
     return { outgoing: to(exchangeName(name), partitionName(partitionFor(raw, this.#host))), dropIfUnroutable: false }
   }

@@ -40,12 +40,10 @@ export const firstPositionHeader = `${headerPrefix}first`
 
 const idPattern = /^[\x21-\x7e]+$/
 const headerPattern = /^[a-z][a-z0-9_.-]{0,63}$/
-/** The Headrace headers that consumers also see among the headers of a message. */
 const consumerVisibleHeaders = new Set([priorityHeader, trackHeader, jobHeader])
 /** Matches the names of the headers that the broker adds. */
 const brokerPattern = /^x-(death|first-death-.*|last-death-.*|delivery-count|acquired-count|opt-.*|routing-.*)$/
 
-/** Returns the AMQP properties for a message that Headrace publishes. */
 export function propertiesOf({ id, key, headers, publishedAt, availableAt }: NewMessage): Properties {
   const all: Record<string, string> = { ...headers, [keyHeader]: key, [publishedHeader]: String(publishedAt) }
   if (availableAt !== null) all[availableHeader] = String(availableAt)
@@ -59,18 +57,12 @@ export function propertiesOf({ id, key, headers, publishedAt, availableAt }: New
   }
 }
 
-/**
- * The maximum size of the headers of a republished message, in bytes. `amqplib` can write only 64 KiB of headers,
- * although it can read more.
- */
+/** `amqplib` can write only 64 KiB of headers, although it can read more. */
 const sentHeaderBytesMax = 64_000
 
 /**
- * Returns the AMQP properties for republishing a received message. `changes` sets Headrace headers, or removes them if
- * the value is undefined.
- *
- * Headers that are too large to send are reduced. If that is not enough, they are replaced by headers that make the
- * consumer treat the message as malformed.
+ * `changes` sets Headrace headers, or removes them if the value is undefined. Headers that are too large to send are
+ * reduced by `truncateHeaders`.
  */
 export function republishProperties({ properties }: Message, changes: Readonly<Record<string, string | undefined>>): Properties {
   const headers: Record<string, unknown> = {}
@@ -86,7 +78,7 @@ export function republishProperties({ properties }: Message, changes: Readonly<R
   }
 }
 
-/** The maximum nesting depth of AMQP header tables. Each level of nesting costs a recursive call. */
+/** Each level of nested header tables costs a recursive call. */
 const depthMax = 100
 
 /** Returns an upper bound for the size of a value in AMQP encoding, in bytes. */
@@ -120,7 +112,6 @@ function truncateHeaders(
   return left
 }
 
-/** Returns the value of a header as a string. Returns undefined unless the value is a string, a number or a boolean. */
 export function headerText({ properties }: Message, name: string): string | undefined {
   const value: unknown = properties.headers?.[name]
   return typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean' ? String(value) : undefined
@@ -133,18 +124,16 @@ export function headerNumber(message: Message, name: string): number | undefined
   return Number.isSafeInteger(value) && value >= 0 ? value : undefined
 }
 
-/** Returns the key of a received message: '' if the message has no key, and null if the key is invalid. */
+/** Returns '' if the message has no key, and null if the key is invalid. */
 function keyOf(message: Message): string | null {
   const key = message.properties.headers?.[keyHeader] as unknown
   if (key === undefined) return ''
   return typeof key === 'string' && Buffer.byteLength(key) <= messageKeyBytesMax && isStorable(key) ? key : null
 }
 
-/** Returns the partition to which a message belongs, based on its key or its priority. */
 export const partitionFor = (message: Message, topic: Partitioning): number =>
   partitionOfMessage(keyOf(message) ?? '', topic, { [priorityHeader]: headerText(message, priorityHeader) ?? '' })
 
-/** Converts a received AMQP message to a `QueueMessage`. If the message is invalid, `malformed` describes the problem. */
 export function messageFrom(raw: Message, partition: number, topic: Partitioning, position: number): QueueMessage {
   const { properties, content } = raw
   const key = keyOf(raw)
@@ -178,8 +167,8 @@ export function messageFrom(raw: Message, partition: number, topic: Partitioning
 }
 
 /**
- * Returns the id of a message, or null if it has no valid id. Command-line tools do not set `message_id`, so the id can
- * also come from the `id` header or from the body.
+ * Command-line tools do not set `message_id`, so the id can also come from the `id` header or from the body. Returns
+ * null if there is no valid id.
  */
 export function idOf(raw: Message, body?: string): string | null {
   const { messageId } = raw.properties as { readonly messageId?: unknown }
@@ -188,10 +177,6 @@ export function idOf(raw: Message, body?: string): string | null {
   return id !== undefined && id.length <= messageIdCharactersMax && idPattern.test(id) ? id : null
 }
 
-/**
- * Returns the deduplication key of a message, which consists of its id and its job name. The job name distinguishes
- * publications that reuse an id.
- */
 export const dedupeKeyOf = (raw: Message): string =>
   dedupeKey(idOf(raw) ?? '', jobOf({ headers: { [jobHeader]: headerText(raw, jobHeader) ?? '' } }))
 

@@ -22,23 +22,16 @@ import type { BrokerContext } from './leases/lease-token.ts'
 const batchMax = 512
 const retryBaseMs = 50
 const retryMaxMs = 5_000
-/**
- * The longest pause between retries after an exchange has refused a message, in milliseconds. It is long because every
- * attempt delivers another duplicate to the groups whose queues are not full.
- */
+/** This pause is long because every retry delivers another duplicate to the groups whose queues are not full. */
 const refusedRetryMaxMs = 60_000
-/** A warning is emitted after the destination has refused a forwarded message this many times in a row. */
 const refusalsBeforeWarning = 5
 
 export interface ForwardedMessage {
   readonly raw: ConsumeMessage
   readonly outgoing: Outgoing
-  /** True if the message may be dropped when its destination queue does not exist, because no consumer would ever read it. */
+  /** True if no consumer would ever read the message when its destination queue does not exist. */
   readonly dropIfUnroutable: boolean
-  /**
-   * Present only for a delayed message, whose correct destination queue can change as its due time approaches. If the
-   * destination has changed, this function routes the message again and returns true.
-   */
+  /** Present only for a delayed message. If its destination has changed, routes it again and returns true. */
   readonly reroute?: () => boolean
 }
 
@@ -48,10 +41,7 @@ export class MessageForwarder {
   readonly #lifetime: Lifetime
   readonly #backlogs = new Map<string, ForwardedMessage[]>()
 
-  /**
-   * `channel` is the channel on which the messages were delivered. Nothing more is sent after `lifetime` has closed.
-   * The lifetime also tracks the sends that are in flight.
-   */
+  /** The messages were delivered on `channel`. `lifetime` tracks the sends in flight, and none starts after its end. */
   constructor(host: BrokerContext, channel: Channel, lifetime: Lifetime) {
     this.#host = host
     this.#channel = channel
@@ -93,15 +83,11 @@ export class MessageForwarder {
       await pause(backoffMs(failures++, retryBaseMs, isRefused && exchange !== '' ? refusedRetryMaxMs : retryMaxMs), this.#lifetime.signal)
       for (const message of backlog.splice(0)) if (message.reroute?.() !== true) backlog.push(message)
     }
-    // This must run synchronously after the loop last found the destination's backlog empty, so that the next message for this
-    // destination starts a new backlog.
+    // This must run synchronously after the loop found the backlog empty, so that the next message starts a new backlog.
     this.#backlogs.delete(destination)
   }
 
-  /**
-   * Publishes the messages to their destination queues, and acknowledges the forwarded ones in the source queue.
-   * Returns the messages that must be retried.
-   */
+  /** Acknowledges the forwarded messages, and returns the messages that must be retried. */
   async #send(sent: readonly ForwardedMessage[]): Promise<{ readonly unsent: ForwardedMessage[]; readonly isRefused: boolean }> {
     const confirmations = await this.#host.publisher.send(sent.map(({ outgoing }) => outgoing)).catch(() => [])
     const unsent = sent.filter(({ raw, dropIfUnroutable }, index) => {

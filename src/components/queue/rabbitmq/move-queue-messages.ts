@@ -16,9 +16,9 @@ import type { BrokerContext } from './leases/lease-token.ts'
 import { bindQueue, exchangeName, hasEvictedQueue, type QueueSpec } from './topology.ts'
 import { republishProperties } from './message-format.ts'
 
-/** The maximum number of messages that are sent at once. Up to this many messages can be duplicated by a crash. */
+/** A crash can duplicate up to this many messages. */
 const batchMax = 256
-/** The interval at which the broker is probed for liveness while it delivers no messages, in milliseconds. */
+/** The interval at which the broker is probed for liveness while it delivers no messages. */
 const pollMs = 100
 
 export const queueInUseError = (queue: string, activity: 'consumes' | 'publishes to'): HeadraceError =>
@@ -81,9 +81,8 @@ class QueueMove {
   }
 
   /**
-   * Moves the messages that have arrived in the source queue since the move began, until two consecutive checks find
-   * that queue empty. One check is not enough, because the broker's message count can already exclude a message that is
-   * still on its way to this consumer.
+   * Continues until two consecutive checks find the source empty. One check is not enough, because the broker's count
+   * can already exclude a message that is still on its way to this consumer.
    */
   async catchUp(): Promise<void> {
     const deadline = performance.now() + this.#host.options.timeoutMs

@@ -57,10 +57,7 @@ export interface ResolvedOptions {
   readonly timeoutMs: number
   readonly connectTimeoutMs: number
   readonly heartbeatSeconds: number
-  /**
-   * The bounds of the confirm window, the number of messages that may be published but unconfirmed. `min` equals `max`
-   * if the window has a fixed size.
-   */
+  /** `min` equals `max` if the window has a fixed size. */
   readonly confirmWindow: WindowBounds
   readonly confirmWindowBytes: number
   readonly waitingMax: number
@@ -75,7 +72,6 @@ export class BrokerTarget {
   readonly port: number
   readonly username: string
   readonly vhost: string
-  /** The value of the URL's `?heartbeat=` parameter, in seconds. */
   readonly heartbeatSeconds: number | undefined
   readonly #password: string
   readonly #tls: Tls | false | undefined
@@ -109,7 +105,6 @@ export class BrokerTarget {
     return this.#password
   }
 
-  /** True if the URL neither enables nor disables TLS. */
   get isTlsUnspecified(): boolean {
     return this.#tls === undefined
   }
@@ -147,12 +142,11 @@ const numberBounds = {
   consumerTimeoutMs: { default: 30 * 60_000, min: 1_000, max: 365 * 86_400_000 },
 } as const
 
-/** The lower bound of the adaptive limit on the number of published but unconfirmed messages. */
 const confirmWindowMin = 32
 
 const optionNames = ['url', 'tls', 'confirmWindow', ...Object.keys(numberBounds)]
 
-/** Validates the options and applies the defaults. Throws 'option-invalid' or 'option-unknown'. */
+/** Throws 'option-invalid' or 'option-unknown'. */
 export function resolveOptions(options: RabbitmqQueueOptions): ResolvedOptions {
   checkNames('rabbitmqQueue', options, optionNames)
   const { url = 'amqp://guest:guest@127.0.0.1:5672', tls = {} } = options

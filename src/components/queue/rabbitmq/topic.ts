@@ -51,12 +51,9 @@ import { againQueueName, deadLetterQueueName, leaseName, partitionQueueName, sch
 import { toDelayed } from './delay-queues.ts'
 import { propertiesOf } from './message-format.ts'
 
-/**
- * A schedule's state is stored in a lease's map of attempt counts, with each field saved as if it were the count of a
- * message. The map keys of these fields start with this prefix.
- */
+/** A schedule's fields are stored in a lease's map of attempt counts, under keys with this prefix. */
 const scheduleKeyPrefix = 'due'
-/** The pause between two attempts to acquire a schedule that another process has locked, in milliseconds. */
+/** The pause between two attempts to acquire a schedule that another process has locked. */
 const scheduleRetryMs = 200
 
 export class RabbitTopic implements QueueTopic, LeaseHost {
@@ -69,7 +66,6 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly publisher: Publisher
   readonly #groups = new Map<string, DeadLetters>()
   readonly #paused = new Set<string>()
-  /** The most recent number of consumers that `consumers` returned for each group. */
   readonly #lastConsumerCounts = new Map<string, number>()
   readonly #leases = new Set<RabbitLease>()
   readonly #leaseQueues = new LeaseQueues(this)
@@ -78,7 +74,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   readonly #intakeRouter: IntakeRouter
   readonly #statuses: StatusLog
   readonly #lifetime = new Lifetime(queueClosed)
-  /** The message limit of a partition. It is not stored on the broker, so it is known only from a declaration in this process. */
+  /** The broker does not store this limit, so it is known only from a declaration in this process. */
   #messagesMax = messagesMaxLimit
   #sendChain: Promise<unknown> = Promise.resolve()
 
@@ -180,8 +176,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
 
   async consumers(group: string): Promise<number> {
     this.#deadLetters(group)
-    // Count the subscriptions to the group's `again` queue, which holds messages that crashes have interrupted. Every consumer of
-    // the group has exactly one such subscription, whichever partitions it currently holds.
+    // Every consumer of the group has exactly one subscription to the `again` queue, whichever partitions it holds.
     const queue = againQueueName(this.name, group)
     const { consumers } = await probeQueue(this.consuming, this.options, queue)
     // A consumer releases partitions when the number of consumers changes. But no other consumer can claim those partitions
@@ -209,8 +204,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
         counts.push({
           partition,
           depth: ready + held + (partition === sharedPartition ? againState.ready : 0),
-          // Delayed messages and dead letters are not stored by partition, so both are counted under the shared partition, which
-          // holds the messages without a key.
+          // Delayed messages and dead letters are not stored by partition, so both are counted under the shared partition.
           delayed: partition === sharedPartition ? await this.#delayed.count(channel) : 0,
           dead: partition === sharedPartition ? dead : 0,
           oldestPublishedAt: lease?.peek(partition, 1)[0]?.publishedAt ?? null,
@@ -271,10 +265,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return purged
   }
 
-  /**
-   * Stores the status of a message. The retention time is ignored, because the broker retains the newest statuses
-   * regardless of their age.
-   */
+  /** The retention time is ignored, because the broker retains the newest statuses regardless of their age. */
   keepStatus(group: string, id: string, status: string, _retentionMs?: number, job?: string): Promise<void> {
     return this.#statuses.append(group, id, status, job)
   }
@@ -303,7 +294,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return this.#statuses.watch(id, wake)
   }
 
-  /** Pauses or resumes a group. This affects only the consumers in this process. */
+  /** Affects only the consumers in this process. */
   async setPaused(group: string, paused: boolean): Promise<void> {
     this.#deadLetters(group)
     if (paused) this.#paused.add(group)
@@ -332,10 +323,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     this.#leases.delete(lease)
   }
 
-  /**
-   * Terminates the leases of this process. Then stops forwarding messages from the topic's input queue (the intake),
-   * and waits until the broker has confirmed the messages that were already forwarded.
-   */
+  /** Terminates the leases. Then stops the intake's router, and waits until its forwarded messages are confirmed. */
   close(): Promise<void> {
     return this.#lifetime.close(() => {
       for (const lease of this.#leases) lease.markLost()
@@ -386,7 +374,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     return deadLetters
   }
 
-  /** Returns this process's leases on a partition. For messages without a key, there is one lease for each consumer in this process. */
+  /** The shared partition has one lease for each consumer in this process. */
   #leasesOf(group: string, partition: number): RabbitLease[] {
     const leased = Math.max(partition, sharedPartition)
     return [...this.#leases].filter((lease) => lease.group === group && lease.partition === leased)

@@ -38,10 +38,7 @@ import type { RabbitConnection } from './connection.ts'
 import { brokerReasonOf, replyCode } from './errors.ts'
 import type { ResolvedOptions } from './options.ts'
 
-/**
- * How many times a message may be redelivered before the broker discards it. The value is effectively unlimited. Every
- * stop of a consumer counts as a redelivery, and the default limit in RabbitMQ 4 is only 20.
- */
+/** Effectively unlimited. Every stop of a consumer counts as a redelivery, and RabbitMQ 4's default limit is only 20. */
 const deliveriesMax = 2_000_000_000
 
 export const exchangeName = (topic: string): string => `headrace:${topic}`
@@ -64,24 +61,17 @@ export const leaseName = (topic: string, group: string, partition: number): stri
 export const statusStreamName = (topic: string): string => `headrace:${topic}:status`
 export const deadLetterQueueName = (topic: string, group: string): string => `headrace:${topic}:${group}:dead`
 export const evictedQueueName = (queue: string): string => `${queue}:evicted`
-/** True if the queue has a companion queue for its evicted messages (see `evictedQueueName`). */
 export const hasEvictedQueue = (queue: string): boolean => /:(in|dead)$/.test(queue)
 
-/**
- * The number of messages that one process prefetches from a topic's intake queue, which holds the messages that have no
- * partition yet. An inspection of that queue must use the same prefetch, or the messages could be reordered.
- */
+/** An inspection of the intake must use the same prefetch as its consumers, or the messages could be reordered. */
 export const intakePrefetch = 1_000
 
-/** How long a message stays in each of the delay queues, in milliseconds. */
+/** How long a message stays in each of the delay queues. */
 export const delayStepsMs = [100, 1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000, 1_000_000_000]
 
 const singleActiveConsumer = { 'x-single-active-consumer': true }
 
-/**
- * The arguments that guard a queue against losing messages, by sending its evicted messages to another queue. The
- * broker moves evicted messages with confirms (at least once) only if the queue refuses new messages when it is full.
- */
+/** The broker moves evicted messages with confirms (at least once) only if the queue refuses messages when it is full. */
 const guardArguments = (evictsTo: string): Record<string, string> => ({
   'x-overflow': 'reject-publish',
   'x-dead-letter-strategy': 'at-least-once',
@@ -122,9 +112,8 @@ export function queuesOf(topic: string, group: string, partitions: number): Queu
 }
 
 /**
- * Creates the missing queues and exchanges of a topic, and returns true if all of its queues are guarded against losing
- * evicted messages (see the top of this file). The order of creation lets `hasFirstFormat` detect the topic's storage
- * format, even if the declaration is interrupted at any point.
+ * Creates the missing queues and exchanges of a topic, and returns true if all of its queues are guarded. The order of
+ * creation lets `hasFirstFormat` detect the format, even if the declaration is interrupted at any point.
  */
 export function declareTopic(
   connection: RabbitConnection,
@@ -143,8 +132,7 @@ export function declareTopic(
       await declareQueue(channel, options, delayQueueName(name, ms), { 'x-message-ttl': ms, ...guardArguments(intakeName(name)) })
     let areGuarded = true
     for (const queues of [[intakeOf(name)], ...groups.map((group) => queuesOf(name, group, partitions))]) {
-      // Guess that each queue has the same arguments (current or legacy) as the previous queue, as the queues of a consumer group
-      // usually do. Every wrong guess writes an error to the broker's log.
+      // Guess that each queue is guarded if the previous queue is. Every wrong guess writes an error to the broker's log.
       let isGuarded = true
       for (const queue of queues) {
         isGuarded = await declareGuardedOrLegacy(connection, options, queue, isGuarded)
@@ -157,10 +145,7 @@ export function declareTopic(
   })
 }
 
-/**
- * Declares a queue. Returns true if the queue is guarded against losing messages when it is full, or false if it is an
- * unguarded queue from an earlier release. A missing queue is created as guarded if `guess` is true.
- */
+/** Returns true if the queue is guarded. A missing queue is created as guarded if `guess` is true. */
 export async function declareGuardedOrLegacy(
   connection: RabbitConnection,
   options: ResolvedOptions,
@@ -177,8 +162,7 @@ export async function declareGuardedOrLegacy(
   } catch (first) {
     if (!isMismatch(first)) throw first
     return declareAs(!guess).catch((second: unknown) => {
-      // If the existing queue matches neither the current nor the legacy queue arguments, throw the error that describes the
-      // current arguments.
+      // If the queue matches neither set of arguments, throw the error that describes the current arguments.
       throw guess && isMismatch(second) ? first : second
     })
   }
@@ -215,10 +199,10 @@ export const declareDefinition = (channel: Channel, options: ResolvedOptions, to
     partitionsDiffer(topic, current, partitions),
   )
 
-/** The number of bytes that the broker retains in the stream that stores the statuses of a topic's messages. */
+/** The number of bytes that the broker retains in the status stream. */
 export const statusLogBytes = 16 * 1024 ** 2
 
-/** Creates the RabbitMQ stream that stores the statuses of a topic's messages. The broker truncates the stream in whole segment files. */
+/** The broker truncates the stream in whole segment files. */
 export async function declareStatuses(channel: Channel, options: ResolvedOptions, topic: string): Promise<void> {
   const limits = { 'x-max-length-bytes': statusLogBytes, 'x-stream-max-segment-size-bytes': statusLogBytes / 4 }
   const work = channel.assertQueue(statusStreamName(topic), { durable: true, arguments: { 'x-queue-type': 'stream', ...limits } })

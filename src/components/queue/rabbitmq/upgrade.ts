@@ -1,8 +1,7 @@
 /**
- * Replaces the queues of an earlier release with guarded queues, which refuse new messages when they are full and move
- * evicted messages to another queue (see `topology.ts`). A queue's arguments cannot be changed, and its name must stay
- * the same because other programs use it. The upgrade therefore moves the messages to `NAME:moving`, recreates the
- * queue, and moves the messages back.
+ * Replaces the queues of an earlier release with guarded queues (see `topology.ts`). A queue's arguments cannot be
+ * changed, and its name must stay the same because other programs use it. The upgrade therefore moves the messages to
+ * `NAME:moving`, recreates the queue, and moves the messages back.
  *
  * The upgrade never runs automatically at startup. Publishers cannot be listed or paused, and a message that is
  * published while its queue is briefly missing is lost.
@@ -16,8 +15,8 @@
  * | guarded | missing | none |
  *
  * During the upgrade, an exchange named `…:upgrading` marks each group. Another one marks the topic, because the topic
- * has its own input queue (the intake). A marked group or topic cannot be opened, because a consumer would start in the
- * middle of the message sequence.
+ * has its own intake queue. A marked group or topic cannot be opened, because a consumer would start in the middle of
+ * the message sequence.
  */
 import type { Channel } from 'amqplib'
 import { pause } from '../../../std/async/backoff.ts'
@@ -45,7 +44,7 @@ import {
   delayStepsMs,
 } from './topology.ts'
 
-/** How long the upgrade watches the queues for active publishers before it changes anything, in milliseconds. */
+/** How long the upgrade watches the queues for active publishers before it changes anything. */
 const watchMs = 1_000
 
 const markName = (topic: string, group: string | null): string => `${queuePrefix(topic)}${group === null ? '' : `${group}:`}upgrading`
@@ -89,8 +88,7 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
     for (const queue of all) {
       const isOld = !(await declareGuardedOrLegacy(consuming, options, queue))
       if (isOld || (await hasQueue(consuming, options, movingQueueOf(queue).name))) pending.push({ queue, isOld })
-      // The first release of Headrace declared fewer RabbitMQ queues. So this queue may just have been created, and still needs
-      // to be bound to its exchange.
+      // The first release declared fewer queues, so this queue may just have been created, and still needs its binding.
       else await bindQueue(channel, options, topic, queue)
     }
     if (pending.length > 0) {
@@ -116,9 +114,8 @@ export async function upgradeTopic(host: BrokerContext, topic: string, groups: r
 }
 
 /**
- * Runs `run` while holding the delayed messages unacknowledged, which keeps them from expiring into the topic's intake
- * queue (the queue for messages that have no partition yet). The upgrade deletes the intake queue. If a message entered
- * that queue just before the deletion, its only copy would be in this process's memory.
+ * Holds the delayed messages unacknowledged, which keeps them from expiring into the intake. If a message entered the
+ * intake just before the upgrade deletes it, its only copy would be in this process's memory.
  */
 function withDelayQueuesHeld<T>({ consuming, options }: BrokerContext, topic: string, run: () => Promise<T>): Promise<T> {
   return withChannel(consuming, options, async (channel) => {
@@ -135,10 +132,7 @@ function withDelayQueuesHeld<T>({ consuming, options }: BrokerContext, topic: st
   })
 }
 
-/**
- * Acquires the upgrade lock of a topic. The lock is a queue with one exclusive consumer, and the broker deletes the
- * queue when that consumer ends.
- */
+/** The lock is a queue with one exclusive consumer, and the broker deletes the queue when that consumer ends. */
 async function acquireUpgradeLock({ options }: BrokerContext, channel: Channel, topic: string): Promise<void> {
   const queue = markName(topic, null)
   const rejectIfLocked = (code: number) => (error: unknown) => {
@@ -162,8 +156,7 @@ async function checkUnused({ options }: BrokerContext, channel: Channel, queues:
   for (const [index, { name, routingKey }] of queues.entries()) {
     const { ready, consumers } = await queueStateOf(channel, options, name)
     if (consumers > 0) throw queueInUseError(name, 'consumes')
-    // Growth of the topic's intake (input) queue does not prove that a program is still publishing, because the broker itself
-    // moves delayed messages there.
+    // Growth of the intake does not prove that a program is publishing, because the broker moves delayed messages there.
     if (routingKey !== undefined && ready > (before[index] as number)) throw queueInUseError(name, 'publishes to')
   }
 }

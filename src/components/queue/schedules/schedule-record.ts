@@ -15,31 +15,21 @@
 import { latestField, type ScheduleRecord, type ScheduleRule, slots, spansMax } from './schedule-contract.ts'
 import type { ScheduleTimes } from './schedule-times.ts'
 
-/**
- * Records that the messages for all scheduled times of one definition (a cron expression with its time zone) have been
- * published, from `from` (exclusive) to `to` (inclusive).
- */
+/** All times of one definition have been published, from `from` (exclusive) to `to` (inclusive). */
 interface Span {
   readonly definition: number
   readonly from: number
   readonly to: number
 }
 
-/**
- * The maximum tolerated clock skew between processes that publish the same schedule, in milliseconds. It applies if the
- * processes have different cron expressions or time zones, or run different releases of Headrace.
- */
+/** The tolerated clock skew between processes that have different definitions, or run different releases. */
 const clockSkewMaxMs = 10 * 60_000
-/**
- * Marks a span of scheduled times whose schedule definition (cron expression and time zone) is unknown. Earlier
- * releases did not store the definition when they published a schedule's messages.
- */
+/** Earlier releases did not store the definition. */
 const unknownDefinition = -1
 
 /**
- * Decides whether a running process publishes a schedule's message when its clock has reached the scheduled time `at`.
- * The schedule's stored record lists the times for which a message was already published. The message is published only
- * if that list is not empty, and does not contain `at`.
+ * The rule for a running process whose clock has reached `at`. The message is published only if the record has spans,
+ * and they do not contain `at`.
  */
 export const dueRule =
   (times: ScheduleTimes, at: number): ScheduleRule =>
@@ -49,10 +39,7 @@ export const dueRule =
     return { appends, changes: changesTo(record, withPublished(spans, times, at)) }
   }
 
-/**
- * Decides whether a process that is starting publishes a schedule's message. It publishes the message for the most
- * recent scheduled time, if that time was missed while the schedule had the same definition.
- */
+/** The rule for a starting process. It publishes the most recent time, if that was missed under the same definition. */
 export const startRule =
   (times: ScheduleTimes, now: number): ScheduleRule =>
   (record) => {
@@ -63,20 +50,14 @@ export const startRule =
   }
 
 function isMissed(spans: readonly Span[], times: ScheduleTimes, at: number, now: number): boolean {
-  // A schedule's record stores the time ranges for which its messages were published. Earlier releases did not store a range's
-  // definition (the cron expression and time zone). Such a range is assumed to have the current definition if that definition
-  // schedules a message exactly at the range's end.
+  // A span with an unknown definition is assumed to have the current one, if that has a time exactly at the span's end.
   const isOwn = ({ definition, to }: Span): boolean =>
     definition === unknownDefinition ? (times.upTo(to) ?? to) === to : definition === times.definition
   const wasInForce = spans[0] !== undefined && isOwn(spans[0]) && spans.some((span) => span.to < at && isOwn(span))
   return wasInForce && !spans.some((span) => at <= span.to && startOf(span, times) <= now + clockSkewMaxMs)
 }
 
-/**
- * A schedule records the time spans for which it has published its messages. Returns the effective start of such a
- * span. If the span was recorded under another cron expression or time zone, its scheduled times are unknown, so only
- * the last `clockSkewMaxMs` milliseconds of the span count as published.
- */
+/** The times of another definition are unknown, so only the last `clockSkewMaxMs` of its span count as published. */
 const startOf = ({ definition, from, to }: Span, times: ScheduleTimes): number =>
   definition === times.definition ? from : Math.max(from, to - clockSkewMaxMs)
 
@@ -90,8 +71,8 @@ function withPublished(spans: readonly Span[], { definition, upTo }: ScheduleTim
 }
 
 /**
- * Makes this definition (cron expression and time zone) the schedule's active one. Does not mark the time `at` as
- * published, because a running process may be about to publish the message for that time.
+ * Makes this definition the active one. Does not mark `at` as published, because a running process may be about to
+ * publish that time.
  */
 function withBegun(spans: readonly Span[], { definition }: ScheduleTimes, at: number): Span[] {
   const existing = spans.find((span) => span.definition === definition && span.from <= at && at <= span.to)

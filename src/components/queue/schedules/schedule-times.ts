@@ -45,7 +45,7 @@ const ambiguousZones = new Map([
   ['SST', 'Pacific/Pago_Pago'],
 ])
 
-/** Parses the cron expression of the schedule `name`. Throws 'option-invalid' if the expression or the time zone is refused. */
+/** Throws 'option-invalid' if the expression or the time zone is refused. */
 export function scheduleTimes(name: string, expression: string, timezone = 'UTC'): ScheduleTimes {
   const problem = timezoneProblem(timezone) ?? expressionProblem(expression, timezone, true)
   if (problem !== null) throw new HeadraceError('option-invalid', `The schedule '${name}' is not valid: ${problem}`)

@@ -32,22 +32,15 @@ export interface Schedule extends Pick<PublishOptions, 'key' | 'priority' | 'hea
 }
 
 export interface SchedulesOptions {
-  /**
-   * Appends a schedule's message for the time `at` to the queue. The function `rule` can prevent this, based on the
-   * schedule's stored state.
-   */
+  /** Appends the message for the time `at`, unless `rule` prevents it. */
   append(name: string, at: Date, schedule: Schedule, rule: ScheduleRule): Promise<void>
   onError(error: HeadraceError): void
 }
 
 const retryBaseMs = 100
 const retryMaxMs = 10_000
-/** The maximum number of attempts for a schedule's first call to the engine. */
 const startAttemptsMax = 5
-/**
- * The interval at which a schedule checks the wall clock, in milliseconds. A single long timer would not notice that
- * the clock was changed or that the machine was suspended.
- */
+/** A single long timer would not notice that the clock was changed or that the machine was suspended. */
 const clockPollMs = 1_000
 
 /** A running schedule, with the sequence number of the `add` call that defined it. */
@@ -95,10 +88,7 @@ export class Schedules {
     })
   }
 
-  /**
-   * Stops all schedules. Resolves when the scheduled messages that are being appended have also been recorded as
-   * published, because the next process would otherwise append those messages again.
-   */
+  /** Waits until the messages that are being appended are recorded, because the next process would append them again. */
   close(): Promise<void> {
     for (const { lifetime } of this.#running.values()) lifetime.end()
     return this.#lifetime.close()

@@ -9,7 +9,7 @@ import { sqliteVersion, stepsSetUp } from '../../../connections/sqlite/migration
 import { lastVersion } from '../../../connections/migration-steps.ts'
 import { queueTables } from './tables.ts'
 
-/** Opens a queue file for writing. `timeoutMs` is how long a schema upgrade waits for another process that has locked the file. */
+/** `timeoutMs` is how long an upgrade waits for another process that has locked the file. */
 export function openQueueFile(file: string, lifetime: Lifetime, cacheKiB: number, timeoutMs: number): SqliteWriter {
   const steps = stepsSetUp(queueTables, file)
   let upgrades = false
@@ -34,7 +34,6 @@ export function openQueueFile(file: string, lifetime: Lifetime, cacheKiB: number
   }
 }
 
-/** Returns true if opening the file would upgrade its tables. */
 export function needsUpgrade(file: string): boolean {
   const database = openToRead(file)
   try {
@@ -45,7 +44,7 @@ export function needsUpgrade(file: string): boolean {
   }
 }
 
-/** True if the file has queue tables of an older version. A new file has no tables, and does not count as outdated. */
+/** A new file has no tables, and does not count as outdated. */
 const isOutdated = (database: DatabaseSyncInstance): boolean =>
   database.prepare("select 1 from sqlite_master where name = 'topic'").get() !== undefined &&
   sqliteVersion(database, queueTables) < lastVersion(queueTables)

@@ -24,13 +24,9 @@ import type { QueueStore } from './store.ts'
 import type { LeasedPartition } from './stored-leases.ts'
 import type { TopicRow } from './rows.ts'
 
-/**
- * Selects which watchers of the queue are woken after a write. Each watcher is registered under a key that identifies a
- * partition or a message. A set contains the keys of the affected partitions, or of the messages whose status changed.
- */
+/** Selects the watchers that are woken after a write. A set has the watch keys of the affected partitions and statuses. */
 export type WakeScope = ReadonlySet<string> | 'all' | 'none'
 
-/** The part of the engine's interface that its topics and leases use. */
 export interface LeaseHost {
   readonly store: QueueStore
   readonly closed: boolean
@@ -39,13 +35,10 @@ export interface LeaseHost {
   watch(wake: () => void, place: string): () => void
 }
 
-/** Returns the key under which consumers wait for a partition's messages. All partitions for messages without a key share one watch key. */
+/** All partitions for messages without a key share one watch key. */
 export const partitionWatchKey = (topic: number, partition: number): string => `${topic}/${Math.max(partition, sharedPartition)}`
 
-/**
- * The longest wait for a delayed message before the wall clock is checked again, in milliseconds. The clock may have
- * been changed, or the machine may have been suspended.
- */
+/** The longest wait for a delayed message, because the clock may be changed or the machine suspended meanwhile. */
 const clockRecheckMs = 3_000
 
 export class SqliteLease implements QueueLease {
@@ -57,7 +50,7 @@ export class SqliteLease implements QueueLease {
   readonly #ttlMs: number
   readonly #lost = new AbortController()
   #lastTakenPosition = 0
-  /** The number of fetches from the partition (`take` calls) that returned messages. */
+  /** Counts the `take` calls that returned messages. */
   #takeCount = 0
   #isEnded = false
 
@@ -118,8 +111,7 @@ export class SqliteLease implements QueueLease {
 
   async extend(): Promise<boolean> {
     if (this.#isEnded) return false
-    // Waiting consumers may have to be woken after the lease is extended, because the extension can free the messages of a dead
-    // consumer or discover that the lease is lost.
+    // An extension can free the messages of a dead consumer or discover that the lease is lost, and then wakes watchers.
     const touched = new Set<string>()
     const extend = (): boolean => {
       const isExtended = this.#engine.store.leases.extend(this.#lease, this.#ttlMs)
@@ -141,7 +133,7 @@ export class SqliteLease implements QueueLease {
     return partitionWatchKey(this.#lease.topic.n, this.partition)
   }
 
-  /** Takes the next messages. A read-only check runs first, so that polling an empty partition writes nothing. */
+  /** A read-only check runs first, so that polling an empty partition writes nothing. */
   async #takeNext(messagesMax: number, bytesMax: number): Promise<QueueMessage[]> {
     const { store } = this.#engine
     const { topic, group, partition } = this.#lease
@@ -154,7 +146,7 @@ export class SqliteLease implements QueueLease {
     })
     if (!hasWork) return []
     const messages = await this.#step(() => {
-      // The consumer group may have been paused since the read-only check for available messages above.
+      // The group may have been paused since the read-only check.
       if (store.isPaused(topic, group)) return []
       for (const place of places) {
         while (isDue(place)) store.promote(place, Date.now())
@@ -168,16 +160,13 @@ export class SqliteLease implements QueueLease {
     return messages
   }
 
-  /** Returns the queue partitions from which this lease fetches messages (`take`), in the order in which they are checked. */
+  /** Returns the partitions in the order in which `take` checks them. */
   #partitionsToTake(): readonly LeasedPartition[] {
     const partitions = this.partition === sharedPartition ? takeOrder(this.#takeCount) : [this.partition]
     return partitions.map((partition) => ({ ...this.#lease, partition }))
   }
 
-  /**
-   * Returns the time at which the next delayed message can be taken. Returns Infinity if there is no such message or
-   * the group is paused.
-   */
+  /** Returns Infinity if there is no delayed message, or if the group is paused. */
   #dueAt(): number {
     const { store } = this.#engine
     const { topic, group } = this.#lease

@@ -47,14 +47,11 @@ export const queueStatements = {
   members: `select count(*) as n from member where topic = ?1 and name = ?2 and ${isLive}`,
   expiredMembers: `select epoch from member where topic = ?1 and name = ?2 and not (${isLive})`,
   leave: 'delete from member where topic = ?1 and name = ?2 and epoch = ?3',
-  /**
-   * Frees the messages that a lease holds in the shared partition (the messages without a key). Parameter ?5 is 1 if
-   * the lease's consumer died, which marks the messages as interrupted.
-   */
+  /** For the shared partition. ?5 is 1 if the lease's consumer died, which marks the messages as interrupted. */
   releaseMessages: `update message set holder = null, interrupted = max(interrupted, ?5) where ${inPartition} and holder = ?4 and position between 1 and (
     select iif(is_bounded, reached, next) from place join member using (topic, name) where ${inPartition} and member.epoch = ?4)`,
 
-  /** Returns a row if more than N consumer groups have a message with this id in the partition. N is parameter ?4. */
+  /** Returns a row if more than ?4 groups have a message with this id in the partition. */
   isThere: 'select 1 from message indexed by message_id where topic = ?1 and id = ?2 and partition = ?3 limit 1 offset ?4',
   lowest: `select min(position) as position from message where ${inPartition}`,
   put: `insert into message (topic, partition, name, position, ${fields}, due, redriven, origin)
@@ -63,8 +60,8 @@ export const queueStatements = {
   due: `select position from ${unsequenced} and due <= ?4 ${dueOrder} limit ?5`,
   move: `update message set position = ?5, due = ?6, origin = case when origin < 1 then ?5 else origin end where ${inPartition} and position = ?4`,
   delayed: `select ${readColumns}, due from ${unsequenced} and due > ?4 ${dueOrder} limit ?5`,
-  // The queries `peek` and `counts` are each a single statement. They therefore see a consistent snapshot, even while another
-  // process assigns positions to delayed messages that are due. The parameter ?4 is the time by which a message must be due.
+  // `peek` and `counts` are each a single statement, so they see a consistent snapshot even while another process
+  // assigns positions to due messages. ?4 is the time by which a message must be due.
   peek: `select * from (select ${readColumns}, null as next from message where ${inPartition} and position > 0 order by position limit ?5)
     union all select * from (select ${readColumns}, (select next from place where ${inPartition}) from ${unsequenced} and due <= ?4 ${dueOrder} limit ?5) limit ?5`,
   counts: `select *, (select count(*) from ${unsequenced} and due <= ?4) as ready, (select count(*) from dead indexed by dead_origin where ${inPartition}) as dead,
@@ -76,10 +73,7 @@ export const queueStatements = {
   free: `select ${readColumns} from message where ${inPartition} and position > 0 and holder is null order by position limit ?4`,
   claim: `update message set holder = ?5 where ${inPartition} and position = ?4`,
   record: `update message set attempts = ?5, crashes = ?6, interrupted = 0 where ${inPartition} and position = ?4`,
-  /**
-   * Deletes the messages at positions ?4 to ?5. Among messages without a key, only those that the lease with epoch ?6
-   * holds are deleted.
-   */
+  /** Among messages without a key, deletes only those that the lease with epoch ?6 holds. */
   remove: `delete from message where ${inPartition} and position between ?4 and ?5 and (partition >= 0 or holder = ?6)`,
   drop: `delete from message where ${inPartition} and position = ?4`,
   purgeEnd: `select coalesce(max(position), 0) as upTo from (select position from message where ${inPartition} and position between 1 and ?4 order by position limit ?5)`,
@@ -91,16 +85,13 @@ export const queueStatements = {
   status: 'select status from status where topic = ?1 and name = ?2 and id = ?3',
   keepStatus: `insert into status (topic, name, id, status, until) values (?1, ?2, ?3, ?4, ?5)
     on conflict do update set status = excluded.status, until = excluded.until`,
-  /**
-   * Returns the status and the newest message for an id. In a query with max(), SQLite takes the other columns from the
-   * row that has the maximum.
-   */
+  /** In a query with max(), SQLite takes the other columns from the row that has the maximum: the newest message. */
   standing: `select (select status from status where topic = ?1 and name = ?2 and id = ?3) as status, m.* from topic_group g, (
     select headers, max(published_at) as published_at, redriven from message indexed by message_id where topic = ?1 and name = ?2 and id = ?3) m
     where g.topic = ?1 and g.name = ?2`,
   /**
-   * Stores the status 'cancelled' for the messages at positions ?4 to ?5 whose status is tracked, with the expiry time
-   * ?6. An existing 'done' status is kept, unless it belongs to another job (a separate publication with the same id).
+   * Stores 'cancelled' for the tracked messages at positions ?4 to ?5, with the expiry time ?6. An existing 'done'
+   * status is kept, unless it belongs to another job.
    */
   keepCancelled: `insert into status (topic, name, id, status, until) select topic, name, id, ${cancelledSql(job)}, ?6 from message
     where ${inPartition} and position between ?4 and ?5 and ${hasHeaderSql('headers', trackHeader)}

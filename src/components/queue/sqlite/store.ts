@@ -33,7 +33,7 @@ import { type DeadRow, messageOf, type MessageRow, type PlaceRow, type TopicRow 
 import { type QueueStatements, queueStatements } from './statements.ts'
 import { isHeld, type LeasedPartition, readPlace, StoredLeases } from './stored-leases.ts'
 
-/** The state that is needed to append messages to one partition of one consumer group. */
+/** The state that is needed to append to one partition of one group. */
 interface PartitionTail {
   readonly topic: TopicRow
   readonly group: string
@@ -57,12 +57,8 @@ interface CountsRow extends PlaceRow {
   readonly oldest: number | null
 }
 
-/**
- * The maximum number of expired statuses that are deleted whenever a status is written. It is greater than 1, so that
- * statuses are deleted faster than they are added.
- */
+/** Each write of a status deletes up to this many expired statuses, so they are deleted faster than they are added. */
 const droppedMax = 10
-/** The maximum number of delayed messages that one call of `promote` appends to their partition once their delay has ended. */
 const promotedMax = 1_000
 
 export class QueueStore {
@@ -99,7 +95,7 @@ export class QueueStore {
     return (this.#sql.groups.all(topic.n) as { name: string }[]).map(({ name }) => name)
   }
 
-  /** Returns true if the group is paused. Throws 'topic-unknown' if the group does not exist. */
+  /** Throws 'topic-unknown' if the group does not exist. */
   isPaused(topic: TopicRow, group: string): boolean {
     const row = this.#sql.group.get(topic.n, group) as { paused: number } | undefined
     if (row === undefined) throw groupUnknown(topic.name, group)
@@ -122,9 +118,8 @@ export class QueueStore {
         tail = { tails: places, capacity: topic.messages_max - Math.max(...places.map(({ held }) => held)) }
         tailsByPartition.set(partition, tail)
       }
-      // A plain message is a duplicate if any consumer group still has a message with its id. A job (a message on a topic that
-      // reuses ids) is a duplicate only if all groups still have one, and otherwise goes to each group that has finished the
-      // previous job with that id.
+      // A plain message is a duplicate if any group still has its id. A job is a duplicate only if all groups still
+      // have the id, and otherwise goes to each group that has finished the previous job.
       if (this.#sql.isThere.get(topic.n, id, partition, jobOf(message) === '' ? 0 : groups.length - 1) !== undefined) return 'duplicate'
       if (tail.capacity <= 0) return 'full'
       tail.capacity -= 1
@@ -142,12 +137,12 @@ export class QueueStore {
     for (const [field, value] of Object.entries(changes)) this.#sql.setScheduleField.run(schedule + field, value)
   }
 
-  /** Returns the time at which the next delayed message is due, or Infinity if there is no delayed message. */
+  /** Returns Infinity if there is no delayed message. */
   nextDue({ topic, group, partition }: LeasedPartition): number {
     return (this.#sql.nextDue.get(topic.n, partition, group) as { at: number | null }).at ?? Number.POSITIVE_INFINITY
   }
 
-  /** Moves the delayed messages whose delay has ended to the end of the partition. Returns false if there were no such messages. */
+  /** Moves the delayed messages that are due to the end of the partition. Returns false if there were none. */
   promote({ topic, group, partition }: Omit<LeasedPartition, 'epoch'>, now: number): boolean {
     const due = this.#sql.due.all(topic.n, partition, group, now, promotedMax) as { position: number }[]
     if (due.length === 0) return false
@@ -162,19 +157,12 @@ export class QueueStore {
     return this.leases.countShared(topic, group)
   }
 
-  /**
-   * Returns true if the partition has a message to deliver to a lease holder that has already fetched all messages up
-   * to position `after`.
-   */
   hasNext({ topic, group, partition }: LeasedPartition, after: number): boolean {
     if (partition < 0) return this.#sql.free.get(topic.n, partition, group, 1) !== undefined
     return this.#sql.next.get(topic.n, partition, group, after, 1) !== undefined
   }
 
-  /**
-   * Returns the next messages and records that the lease has taken them. If the lease then ends without being released,
-   * these messages are redelivered as interrupted.
-   */
+  /** If the lease ends without being released, the messages that it has taken are redelivered as interrupted. */
   take({ topic, group, partition, epoch }: LeasedPartition, after: number, messagesMax: number, bytesMax: number): QueueMessage[] {
     const isShared = partition < 0
     const rows = isShared
@@ -222,10 +210,7 @@ export class QueueStore {
     this.acknowledge(lease, [{ partition, position }])
   }
 
-  /**
-   * Returns the next unacknowledged messages of a group. Delayed messages that are due are shown at the positions that
-   * they will be assigned.
-   */
+  /** Delayed messages that are due are shown at the positions that they will be assigned. */
   peek(topic: TopicRow, group: string, partition: number, limit: number, now: number): QueueMessage[] {
     this.isPaused(topic, group)
     const rows = this.#sql.peek.all(topic.n, partition, group, now, limit) as (MessageRow & { readonly next: number | null })[]
@@ -276,9 +261,8 @@ export class QueueStore {
   }
 
   /**
-   * Returns true if a status may be stored for a job. A job is one publication of a message, and several jobs may use
-   * the same message id. Any status may be stored for a job that is still queued. For a job that was purged from the
-   * queue, only the result may be stored, and only while no newer job with the same id has a status.
+   * Any status may be stored for a job that is still queued. For a purged job, only the result may be stored, and only
+   * while no newer job with the same id has a status.
    */
   mayReport(topic: TopicRow, group: string, id: string, job: string, status: string): boolean {
     if (this.#sql.hasJob.get(topic.n, group, id, job) !== undefined) return true
@@ -356,10 +340,7 @@ export class QueueStore {
     if (written > 0) this.#sql.dropStatus.run(now, written + droppedMax)
   }
 
-  /**
-   * Returns the positions and message counts that are needed to append to a partition. If `now` is given, the delayed
-   * messages that are due by then are first moved into the delivery order, so that new messages follow them.
-   */
+  /** If `now` is given, the messages that are due by then are promoted first, so that new messages follow them. */
   #tailOf(topic: TopicRow, group: string, partition: number, now?: number): PartitionTail {
     let place = readPlace(this.#sql, topic, group, partition)
     while (now !== undefined && place.delayed > 0 && this.promote({ topic, group, partition }, now))

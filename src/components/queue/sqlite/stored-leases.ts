@@ -11,10 +11,7 @@ import { keylessPartitions } from '../partition.ts'
 import type { PlaceRow, TopicRow } from './rows.ts'
 import type { QueueStatements } from './statements.ts'
 
-/**
- * Identifies a stored lease, or one of the partitions that the lease covers. The lease is valid until another consumer
- * takes over the partition.
- */
+/** Identifies a stored lease, or one of the partitions that the lease covers. */
 export interface LeasedPartition {
   readonly topic: TopicRow
   readonly group: string
@@ -56,9 +53,8 @@ export class StoredLeases {
   }
 
   /**
-   * Extends a lease, and returns false if the lease is lost. An expired lease on an ordered partition remains valid
-   * until another consumer requests the partition. An expired lease on the shared partition (the messages without a
-   * key) remains valid until another consumer of the group extends its own lease.
+   * Returns false if the lease is lost. An expired lease on an ordered partition remains valid until another consumer
+   * requests the partition. On the shared partition, it remains valid until another consumer extends its own lease.
    */
   extend({ topic, group, partition, epoch }: LeasedPartition, ttlMs: number): boolean {
     if (partition !== sharedPartition)
@@ -77,16 +73,13 @@ export class StoredLeases {
     this.#sql.leave.run(topic.n, group, epoch)
   }
 
-  /** Returns the number of unexpired leases on the shared partition, which holds the messages without a key. */
+  /** Counts only the unexpired leases. */
   countShared(topic: TopicRow, group: string): number {
     return (this.#sql.members.get(topic.n, group, nowUs()) as { n: number }).n
   }
 }
 
-/**
- * Returns the counters and the lease state of one partition for one group. Throws 'topic-unknown' if the group or the
- * partition does not exist.
- */
+/** Throws 'topic-unknown' if the group or the partition does not exist. */
 export function readPlace(sql: QueueStatements, topic: TopicRow, group: string, partition: number): PlaceRow {
   const place = sql.place.get(topic.n, partition, group) as PlaceRow | undefined
   if (place === undefined) throw groupUnknown(topic.name, group)

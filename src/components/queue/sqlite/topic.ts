@@ -50,8 +50,8 @@ export class SqliteTopic implements QueueTopic {
     checkInteger('partition', options.partition, sharedPartition, this.partitions - 1)
     checkInteger('ttlMs', options.ttlMs, leaseTtlMsMin, leaseTtlMsMax)
     const { leases } = this.#engine.store
-    // First use a read to check whether the partition is already leased. A consumer that has less than its share of the
-    // partitions requests them repeatedly, and a read takes no lock and wakes no watchers.
+    // Check with a read first. A consumer that has less than its share of the partitions requests them repeatedly, and
+    // a read takes no lock and wakes no watchers.
     if (this.#engine.read(() => leases.isTaken(this.#row, options))) return null
     const touched = new Set([partitionWatchKey(this.#row.n, options.partition)])
     const epoch = await this.#engine.step(false, () => leases.grant(this.#row, options), touched)
@@ -140,10 +140,7 @@ export class SqliteTopic implements QueueTopic {
     return this.#engine.read(() => this.#engine.store.isPaused(this.#row, group))
   }
 
-  /**
-   * Reads the topic's current row. Call this inside the transaction that needs the message limit, because another
-   * process may have changed the limit.
-   */
+  /** Call this inside the transaction that needs the message limit, because another process may have changed the limit. */
   #readCurrentRow(): TopicRow {
     const topic = this.#engine.store.topic(this.name)
     if (topic === null) throw topicUnknown(this.name)

@@ -22,28 +22,18 @@ export interface MessageStatus {
 
 /** A message status in the form that the engine stores. */
 export interface StoredStatus extends Partial<MessageStatus> {
-  /**
-   * The job (one publication of a reused message id) that this status belongs to. This field must come last in the JSON
-   * text, because SQL statements search for it there.
-   */
+  /** This field must come last in the JSON text, because SQL statements search for it there. */
   readonly job?: string
-  /**
-   * For a dead letter, identifies the stay in the queue that ended in failure. A stay lasts from a publication or a
-   * redrive until the message leaves the queue.
-   */
+  /** For a dead letter, the stay that ended in failure (see `queuedIdentityOf`). */
   readonly death?: string
 }
 
 export const unknownStatus: MessageStatus = Object.freeze({ state: 'unknown', progress: null, result: null, reason: null })
 
-/** Returns the status text that a queue engine stores when it cancels a message whose status is tracked. */
 export const cancelledText = (job: string): string => `{"state":"cancelled","job":"${job}"}`
-/** Like `cancelledText`, but returns the status text of a cancelled message as a SQL expression. `job` is a SQL expression too. */
+/** Like `cancelledText`, but `job` and the result are SQL expressions. */
 export const cancelledSql = (job: string): string => `'${cancelledText(`' || ${job} || '`)}'`
-/**
- * How long the status of a cancelled message is retained, in milliseconds. The value is fixed, because the caller that
- * cancels has no consumer options.
- */
+/** This time is fixed, because the caller that cancels has no consumer options. */
 export const cancelledRetentionMs = 3_600_000
 /** The prefix of the stored status text of every message in the state 'done'. */
 export const donePrefix = '{"state":"done"'

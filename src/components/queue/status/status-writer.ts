@@ -19,15 +19,12 @@ export interface StatusWriterOptions {
   readonly statusRetentionMs: number
 }
 
-/**
- * Writes the status of a message that a consumer is handling. Only one call to the engine is in flight at a time. If
- * several progress reports arrive during a call, only the newest is written next.
- */
+/** Only one call to the engine is in flight at a time. Of the reports that arrive during a call, the newest is written next. */
 export class StatusWriter {
   readonly #options: StatusWriterOptions
   readonly #id: string
   readonly #queued: Queued
-  /** True if the consumer's inbox (its table of processed message ids) shows that the message was already processed. */
+  /** True if the inbox shows that the message was already processed. */
   wasDone = false
   #progress: unknown = null
   #pendingText: string | null = null
@@ -39,7 +36,7 @@ export class StatusWriter {
     this.#queued = queuedIdentityOf(message)
   }
 
-  /** Reports the handler's progress. Throws 'message-invalid' or 'message-too-large'. The report is lost if the engine is unavailable. */
+  /** Throws 'message-invalid' or 'message-too-large'. The report is lost if the engine is unavailable. */
   progress(progress: unknown): void {
     this.#pendingText = this.#serialize({ state: 'open', progress })
     this.#progress = progress
@@ -52,11 +49,10 @@ export class StatusWriter {
     await this.#writes.settled()
   }
 
-  /** Stores the handler's result. Resolves when the result is visible to callers that read the message's status. */
+  /** Resolves when the result is visible to readers of the status. */
   async writeDone(result: unknown, isRepeated: boolean): Promise<void> {
     await this.settled()
-    // An inbox (a table of processed message ids) skips the handler of a message that was already processed. Do not overwrite the
-    // result of the earlier handler call.
+    // An inbox skips the handler of a message that was already processed. Do not overwrite the earlier result.
     if (result === undefined && (isRepeated || this.wasDone) && (await this.#hasResult())) return
     await this.#persist(this.#serializeResult(result))
   }
@@ -81,10 +77,7 @@ export class StatusWriter {
     }
   }
 
-  /**
-   * Serializes a message's final status, and omits the last progress report if the status cannot be serialized with it.
-   * Without a final status, the message would never finish.
-   */
+  /** Omits the last progress report if it cannot be serialized. Without a final status, the message would never finish. */
   #serializeWithReason(status: StoredStatus): string {
     try {
       return this.#serialize({ ...status, progress: this.#progress })

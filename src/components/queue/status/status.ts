@@ -45,23 +45,19 @@ interface StatusSnapshot {
 
 const openStatus: MessageStatus = Object.freeze({ ...unknownStatus, state: 'open' })
 const waitMsMax = 24 * 3_600_000
-/** The longest wait for the engine's notification of a status change before the status is read again, in milliseconds. */
+/** The status is read again after this time, even without a notification. */
 const pollIntervalMs = 5_000
 
 const hasEnded = ({ state }: MessageStatus): boolean => state !== 'open' && state !== 'unknown'
 
-/**
- * Reads the current status of a message. On a topic that reuses ids, each publication of an id counts separately, and
- * is called a job. `followedJob` identifies the job that was in the queue when the status was last read.
- */
+/** `followedJob` is the job that was in the queue when the status was last read. */
 async function readStatus(topic: QueueTopic, group: string, id: string, followedJob: string | undefined): Promise<StatusSnapshot> {
   const { status: text, queued } = await (topic.standing?.(group, id, followedJob) ?? inferQueueStatus(topic, group, id))
   const { job, death, ...status } = parseStatus(text)
   if (typeof queued === 'string') return { queued, status: hasEnded(status) ? status : unknownStatus }
   if (job !== queued.job) return { queued, status: job === followedJob && hasEnded(status) ? status : openStatus }
   if (status.state === 'open' || (status.state === 'done' && job === '')) return { queued, status }
-  // The status field `death` identifies which publication or redrive of the message ended as a dead letter. Consumers of version
-  // 0.2.0 do not write this field.
+  // Consumers of version 0.2.0 do not write `death`.
   const isLeaving = status.state === 'done' || (status.state === 'dead' && (death ?? queued.stay) === queued.stay)
   return { queued, isLeaving, status: isLeaving ? { ...openStatus, progress: status.progress } : openStatus }
 }
@@ -72,9 +68,8 @@ async function inferQueueStatus(topic: QueueTopic, group: string, id: string): P
 }
 
 /**
- * Reads the status of a queue message for the first time in a caller's request. Some engines read from a copy of the
- * statuses, which may lack the caller's latest changes. Updating that copy requires a write, so the update is skipped
- * if a stale result is harmless.
+ * Some engines read from a copy of the statuses, which may lack the caller's latest changes. Updating that copy
+ * requires a write, so the update is skipped if a stale result is harmless.
  */
 async function readFirstStatus(
   topic: QueueTopic,

@@ -1,6 +1,5 @@
 /**
- * Manages the branches of one global transaction, and tracks every statement that is sent to them. A branch is the part
- * of the transaction that runs in one database.
+ * Manages the branches of one global transaction, and tracks every statement that is sent to them.
  *
  * A branch begins with its first statement, not with the transaction. An unused database therefore costs no connection,
  * no lock and no round trip. If statements are sent concurrently, their branches still begin concurrently.
@@ -8,8 +7,8 @@
  * Invariants:
  * - A failed statement is a vote to abort the transaction, even if its promise was not awaited. Only a rollback to an
  *   earlier savepoint cancels that vote.
- * - A rollback to a savepoint is a vote to abort if other code has sent a statement since the savepoint was opened. That
- *   statement would lose its write or its lock, or it may have read a change that is now undone.
+ * - A rollback to a savepoint is a vote to abort if other code has sent a statement since the savepoint was opened.
+ *   That statement would lose its write or its lock, or it may have read a change that is now undone.
  * - No database call is still running after the transaction has ended.
  */
 import type { Database } from '../../../databases/contract.ts'
@@ -36,15 +35,14 @@ export class Branches {
   readonly #running = new Set<Promise<unknown>>()
   #isOpen = true
   #isAborting = false
-  /** The row lock timeout that `waitForRows` has set. Null while the transaction's initial timeout applies. */
+  /** Set by `waitForRows`. Null while the transaction's initial timeout applies. */
   #lockTimeoutMs: number | null = null
   #vote: AbortVote | null = null
-  /** The reason to abort the transaction (`#vote`), as it was when the current savepoint was opened. Undefined if no savepoint is open. */
+  /** The value of `#vote` when the current savepoint was opened. Undefined if no savepoint is open. */
   #voteBeforeSavepoint: AbortVote | null | undefined
   /**
-   * Detects statements that come from outside the open savepoint. `isOwn` returns true if the running code is inside
-   * the savepoint. `outsideStatementIn` names a database that has received a statement from other code since the
-   * savepoint was opened.
+   * `isOwn` returns true if the running code is inside the savepoint. `outsideStatementIn` names a database that has
+   * received a statement from other code since the savepoint was opened.
    */
   #savepointScope: { readonly isOwn: () => boolean; outsideStatementIn: string | null } | null = null
 
@@ -72,10 +70,7 @@ export class Branches {
     return [...this.#begun.values()]
   }
 
-  /**
-   * Returns the handle through which statements are sent to the named database. The branch in that database begins with
-   * the first call on the handle.
-   */
+  /** The branch begins with the first call on the returned handle. */
   database(name: string): Database {
     const existing = this.#handles.get(name)
     if (existing !== undefined) return existing
@@ -99,7 +94,6 @@ export class Branches {
     return handle
   }
 
-  /** Returns the database driver's native client, which runs inside the branch's transaction. */
   client(name: string): Promise<unknown> {
     this.database(name)
     return this.#call(name, async (branch) => {
@@ -109,10 +103,7 @@ export class Branches {
     })
   }
 
-  /**
-   * Begins the branch in the named database, unless it has already begun. The coordinator also calls this to store the
-   * decision in a home database that the transaction has not used.
-   */
+  /** Does nothing if the branch has begun. The coordinator also calls this to store the decision in an unused home. */
   begin(name: string): Promise<Branch> {
     const existing = this.#beginning.get(name)
     if (existing !== undefined) return existing
@@ -122,7 +113,7 @@ export class Branches {
       const branch = await this.#deployment.participant(name).begin({ ...this.#start, onClientCall: () => this.#recordIfOutside(name) })
       this.#begun.set(name, branch)
       if (this.#lockTimeoutMs !== null) await branch.waitForRows?.(this.#lockTimeoutMs)
-      // If a savepoint is open, the new branch needs it too, so that a rollback to the savepoint also undoes this branch's statements.
+      // A rollback to the open savepoint must also undo this branch's statements.
       if (this.#voteBeforeSavepoint !== undefined) await branch.savepoint()
       return branch
     }
@@ -148,10 +139,7 @@ export class Branches {
     for (const each of await Promise.allSettled(ended)) if (each.status === 'rejected') throw each.reason
   }
 
-  /**
-   * Opens a savepoint in all branches. `isOwn` returns true if the running code is inside the savepoint. Without
-   * `isOwn`, all code counts as inside.
-   */
+  /** `isOwn` returns true if the running code is inside the savepoint. Without `isOwn`, all code counts as inside. */
   async savepoint(isOwn?: () => boolean): Promise<void> {
     // A statement that is sent during the wait may reach its database after the savepoint, so the detection starts now.
     this.#savepointScope ??= isOwn === undefined ? null : { isOwn, outsideStatementIn: null }
@@ -183,10 +171,7 @@ export class Branches {
     if (this.#vote !== null && this.#vote !== this.#voteBeforeSavepoint) throw this.#vote.error
   }
 
-  /**
-   * Releases the open savepoint. If a statement inside the savepoint has failed, throws that error like `check`. The
-   * savepoint then stays open and can still be rolled back.
-   */
+  /** If a statement inside the savepoint has failed, throws like `check`. The savepoint can then still be rolled back. */
   async releaseSavepoint(): Promise<void> {
     await this.#waitUntilIdle()
     if (this.#voteBeforeSavepoint === undefined) throw new HeadraceError('transaction-closed', 'No savepoint is open.')
@@ -219,8 +204,7 @@ export class Branches {
 
   #call<T>(name: string, action: (branch: Branch) => Promise<T>): Promise<T> {
     const running = this.#callAndRecordFailure(name, action)
-    // The caller may never await this promise. A failure must not crash the process as an unhandled rejection, but it still
-    // counts as a vote to abort.
+    // The caller may never await this promise. A failure counts as a vote, but must not be an unhandled rejection.
     running.catch(() => undefined)
     this.#running.add(running)
     const untrack = (): void => void this.#running.delete(running)

@@ -25,7 +25,6 @@ export class Cancellation {
     return this.#reason
   }
 
-  /** An AbortSignal that aborts when the transaction is cancelled. It is created on first access. */
   get signal(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController()
@@ -34,7 +33,7 @@ export class Cancellation {
     return this.#controller.signal
   }
 
-  /** Cancels the transaction. Only the first call has an effect, and the reasons of later calls are ignored. */
+  /** Only the first call has an effect. */
   cancel(reason: unknown): void {
     if (this.#isCancelled) return
     this.#isCancelled = true
@@ -43,7 +42,7 @@ export class Cancellation {
     this.#controller?.abort(reason)
   }
 
-  /** Calls `listener` when the transaction is cancelled. The listener is never called if the transaction is already cancelled. */
+  /** The listener is never called if the transaction is already cancelled. */
   on(listener: () => void): void {
     this.#listeners.add(listener)
   }
@@ -52,10 +51,7 @@ export class Cancellation {
     this.#listeners.delete(listener)
   }
 
-  /**
-   * Waits for `work`, or resolves with `aborted` if the transaction is cancelled first. Unlike `withAbort`, this avoids
-   * the cost of creating an AbortSignal.
-   */
+  /** Like `withAbort`, but without the cost of creating an AbortSignal. */
   race<T>(work: PromiseLike<T>): Promise<T | typeof aborted> {
     const watch = (onCancel: () => void): (() => void) => {
       if (this.#isCancelled) onCancel()
@@ -71,19 +67,18 @@ interface DeadlineEntry {
   readonly onTimeout: () => void
 }
 
-/** Tracks many deadlines with a single timer. The timer runs only while at least one deadline is pending. */
+/** The timer runs only while at least one deadline is pending. */
 export class Deadlines {
   readonly #clock: TransactionClock
   readonly #entries = new InFlightMap<DeadlineEntry, DeadlineEntry>()
   #wake: AbortController | null = null
-  /** The time at which the shared timer fires next. */
   #nextExpiresAt = Number.POSITIVE_INFINITY
 
   constructor(clock: TransactionClock) {
     this.#clock = clock
   }
 
-  /** Calls `onTimeout` after `timeoutMs`. Returns a function that cancels the timeout. */
+  /** Returns a function that cancels the timeout. */
   add(timeoutMs: number, onTimeout: () => void): () => void {
     const entry: DeadlineEntry = { expiresAt: this.#clock.now() + timeoutMs, onTimeout }
     this.#entries.set(entry, entry)

@@ -1,6 +1,5 @@
 /**
- * Deletes, in batches, the decisions and commit markers of finished transactions. A commit marker is a row that proves
- * how a branch ended.
+ * Deletes, in batches, the decisions and commit markers of finished transactions.
  *
  * Invariant: a decision is deleted before its markers. A process that finds a decision therefore also finds all of its
  * markers. If a marker is missing, an operator has ended that branch manually.
@@ -18,9 +17,9 @@ import type { Deployment } from './deployment-databases.ts'
 
 export interface CleanupEntry {
   readonly gid: string
-  /** The database or log from which the decision is deleted. Null if there is no decision to delete. */
+  /** Null if there is no decision to delete. */
   readonly home: string | null
-  /** The databases from which the transaction's commit markers are deleted. */
+  /** The databases from which the markers are deleted. */
   readonly participants: readonly string[]
 }
 
@@ -73,7 +72,7 @@ export class DecisionCleaner {
     })
   }
 
-  /** Stops all further deletions of the decisions and markers of finished transactions. Recovery later finds the remaining decisions. */
+  /** Stops all further deletions. Recovery later finds the remaining decisions. */
   abort(): void {
     this.#isAborted = true
     this.#lifetime.end()
@@ -88,10 +87,7 @@ export class DecisionCleaner {
     this.#isRunning = false
   }
 
-  /**
-   * Runs one round of deleting the decisions and commit markers of all finished transactions that await cleanup. A
-   * database that fails is skipped until the next round, so that it delays the other databases only once.
-   */
+  /** A database that fails is skipped until the next round, so that it delays the other databases only once. */
   async #runRound(): Promise<void> {
     const entries = [...this.#pending.values()]
     const unavailable = new Set<string>()
@@ -108,11 +104,7 @@ export class DecisionCleaner {
     for (const { gid } of await this.#deleteFrom(decisionDeleted, othersOf, unavailable)) this.#pending.delete(gid)
   }
 
-  /**
-   * Deletes the decision or commit markers of each finished transaction in `entries`. `databasesOf` returns the
-   * databases to delete them from, and these databases are called concurrently. Returns the transactions for which the
-   * deletion succeeded in all of those databases.
-   */
+  /** Calls the databases concurrently. Returns the entries whose deletion succeeded in all of their databases. */
   async #deleteFrom(
     entries: readonly CleanupEntry[],
     databasesOf: (entry: CleanupEntry) => string[],

@@ -1,6 +1,6 @@
 /**
- * A deployment is a named group of nodes that share databases. This file opens the databases of a deployment, and
- * collects the logs that store its commit decisions. The coordinator, recovery and `headrace tx` use the result.
+ * Opens the databases of a deployment, and collects the logs that store its commit decisions. The coordinator, recovery
+ * and `headrace tx` use the result.
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { ConnectOptions, DecisionLog, Participant, ParticipantHandle } from '../../../databases/participant-contract.ts'
@@ -26,7 +26,7 @@ export interface DeploymentOptions {
 
 export interface Deployment {
   readonly name: string
-  /** The prefix of every global transaction id (gid) of this deployment. */
+  /** The prefix of every gid of this deployment. */
   readonly prefix: string
   readonly participants: ReadonlyMap<string, Participant>
   /** All databases and external logs that can store commit decisions, by name. */
@@ -45,10 +45,7 @@ export interface Deployment {
   close(): Promise<void>
 }
 
-/**
- * Connects to the databases of a deployment. Throws 'option-invalid' for duplicate names, and rethrows any error from a
- * handle's `connect`.
- */
+/** Throws 'option-invalid' for duplicate names, and rethrows any error from a handle's `connect`. */
 export async function openDeployment(
   { deployment, databases, logs = [] }: DeploymentOptions,
   connect: ConnectOptions = {},
@@ -95,10 +92,7 @@ function isHandle(database: ParticipantHandle | Participant | undefined): databa
   return database !== undefined && 'connect' in database && typeof database.connect === 'function'
 }
 
-/**
- * Throws if two databases or decision logs have the same name, or names with the same digest. A global transaction id
- * (gid) uses only that digest to say where its decision is stored, so the two could not be distinguished.
- */
+/** Names must also differ in their digests, because a gid uses only the digest to say where its decision is stored. */
 function checkDistinct(names: readonly string[]): void {
   const tags = new Map<string, string>([[noHomeTag, '(none)']])
   for (const name of names) {

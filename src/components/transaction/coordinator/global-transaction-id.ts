@@ -28,8 +28,8 @@ const randomLength = 8
 const numberMax = 36 ** 8 - 1
 const blockSize = 36 ** 4
 /**
- * The number of its own incarnations (instance ids) that a coordinator remembers. A coordinator starts a new
- * incarnation only after another process has declared it dead, or when its sequence numbers run out.
+ * A coordinator remembers this many of its own incarnations. It starts a new one only after another process has
+ * declared it dead, or when its sequence numbers run out.
  */
 const incarnationsMax = 16
 
@@ -37,17 +37,14 @@ export interface GidParts {
   readonly deployment: string
   readonly node: string
   readonly incarnation: string
-  /** The coordinator's epoch, or null if the coordinator was created without an epoch. */
+  /** Null if the coordinator was created without an epoch. */
   readonly epoch: number | null
-  /** The digest of the name of the database or log that stores the transaction's decision, from `homeTag` or `registeredHomeTag`. */
+  /** The digest from `homeTag` or `registeredHomeTag`. */
   readonly home: string
   readonly number: number
 }
 
-/**
- * The value that a global transaction id contains in place of the location of its decision, if no database can store
- * decisions. Such a transaction writes to at most one database.
- */
+/** Stands for the home if no database can store decisions. Such a transaction writes to at most one database. */
 export const noHomeTag = 'nohome'
 
 /** Returns the six-character digest that identifies a decision log in a gid. */
@@ -76,12 +73,11 @@ export function checkNode(node: unknown): asserts node is string {
   throw new HeadraceError('option-invalid', `node must be 1 to 10 lower-case letters and digits.`, { details: { option: 'node' } })
 }
 
-/** Returns the prefix of every gid of the deployment. */
 export function gidPrefix(deployment: string): string {
   return `${deployment}_`
 }
 
-/** Splits a gid into its parts. Returns null if the text does not have the format of a Headrace gid. */
+/** Returns null if the text is not a gid. */
 export function parseGid(gid: string): GidParts | null {
   const match = partsPattern.exec(gid)
   if (match === null) return null
@@ -90,10 +86,7 @@ export function parseGid(gid: string): GidParts | null {
   return { deployment, node, incarnation, epoch: epoch === '' ? null : parseInt(epoch, 36), home, number: parseInt(number, 36) }
 }
 
-/**
- * Returns the special gid under which home records that a coordinator incarnation is retired. Its sequence number is 0,
- * which no transaction uses.
- */
+/** Home records under this gid that an incarnation is retired. Its number is 0, which no transaction uses. */
 export function retirementGid({ deployment, node, incarnation, home }: GidParts): string {
   return `${deployment}_${node}_${incarnation}_${home}_0`
 }
@@ -109,7 +102,6 @@ export interface GidSourceOptions {
   readonly randomInt?: (bound: number) => number
 }
 
-/** Generates the global transaction ids (gids) of one coordinator. */
 export class GidSource {
   readonly #options: GidSourceOptions
   readonly #incarnations: string[] = []
@@ -146,15 +138,11 @@ export class GidSource {
     this.#sequence += blockSize - ((this.#sequence + 1) % blockSize)
   }
 
-  /** Returns true if this coordinator generated the gid. */
   isOwn({ node, incarnation }: GidParts): boolean {
     return node === this.#options.node && this.#incarnations.includes(incarnation)
   }
 
-  /**
-   * Starts a new incarnation (identity) of the coordinator: later global transaction ids have a new random part, and
-   * their sequence numbers restart.
-   */
+  /** Starts a new incarnation, whose numbers restart. */
   renew(): void {
     const draw = this.#options.randomInt ?? randomInt
     const random = Array.from({ length: randomLength }, () => draw(36).toString(36)).join('')

@@ -64,10 +64,7 @@ export type DoubtVerdict = 'commit' | 'abort' | 'forget'
 
 /** Reading a decision log stops once this many commit decisions have been found. */
 const decisionsMax = 10_000
-/**
- * The number of transactions that are inspected concurrently. Additional inspections would only wait for connections,
- * and the database would appear to be unavailable.
- */
+/** More concurrent inspections would only wait for connections, and the database would appear to be unavailable. */
 const concurrencyMax = 16
 
 interface Evidence {
@@ -85,7 +82,6 @@ export interface DoubtSearch {
 
 export interface FoundDoubts {
   readonly doubts: Doubt[]
-  /** The names of the databases that did not respond. */
   readonly unavailable: ReadonlySet<string>
 }
 
@@ -108,7 +104,7 @@ export async function findDoubts(deployment: Deployment, { gids, includesPrepare
   return { doubts, unavailable: evidence.unavailable }
 }
 
-/** Returns the transaction in doubt that has this gid. Returns null if the transaction is not in doubt, or no longer in doubt. */
+/** Returns null if the transaction is not in doubt, or no longer in doubt. */
 export async function showDoubt(deployment: Deployment, gid: string): Promise<Doubt | null> {
   if (!gid.startsWith(deployment.prefix)) return null
   return (await findDoubts(deployment, { gids: [gid], includesPrepared: () => false })).doubts[0] ?? null
@@ -163,10 +159,7 @@ async function forgetDoubt(deployment: Deployment, { gid, state, home, branches 
   for (const each of dropped) if (each.status === 'rejected') throw each.reason
 }
 
-/**
- * Throws if the operator's verdict contradicts the commit markers. A transaction that committed in one database must
- * commit in all of them, and the same holds for a rollback.
- */
+/** A transaction that committed in one database must commit in all of them, and the same holds for a rollback. */
 function assertMatchesMarkers({ gid, home, decision, verdict, branches }: Doubt, wanted: 'commit' | 'abort'): void {
   if (decision !== null) return
   const refusalError = (reason: string): HeadraceError =>
@@ -184,10 +177,7 @@ function assertMatchesMarkers({ gid, home, decision, verdict, branches }: Doubt,
   throw refusalError(verdict === 'commit' ? `${namesInState('committed')} committed it.` : `${namesInState('aborted')} rolled it back.`)
 }
 
-/**
- * Throws if home is reachable and contradicts the operator's choice to commit or abort the in-doubt transaction. An
- * operator must not overrule a reachable home.
- */
+/** An operator must not overrule a reachable home. */
 async function assertHomeAgrees(
   log: DecisionLog,
   { gid, state, branches, decision: knownDecision }: Doubt,
@@ -198,10 +188,10 @@ async function assertHomeAgrees(
     const names = branches.map(({ participant }) => participant)
     decision = knownDecision ?? (await (verdict === 'abort' ? decideAbort(log, gid, names) : readDecision(log, gid)))
   } catch (error) {
-    // The transaction's commit in home may still be in progress, so do not let the operator's choice of commit or abort overrule
-    // home. Home is reachable: it listed its decisions a moment ago, or it reports that this decision's key is locked.
+    // The commit in home may still be in progress. Home is reachable: it listed its decisions a moment ago, or it
+    // reports that this decision's key is locked.
     if (state !== 'away' || isWrongLog(error) || (HeadraceError.is(error) && error.code === 'sql-busy')) throw error
-    // Home cannot be queried for the transaction's decision, so the operator's choice of commit or abort applies.
+    // Home cannot be queried, so the operator's verdict applies.
     return
   }
   if (decision?.verdict === verdict) return
@@ -238,10 +228,7 @@ async function gatherEvidence(deployment: Deployment, readDecisions: (log: Decis
   return evidence
 }
 
-/**
- * Lists the decisions in a decision log. Abort decisions are stored permanently and come first in the list, so the
- * number of requested decisions is doubled until the list also covers the commit decisions.
- */
+/** Abort decisions are stored permanently and come first, so the limit is doubled until the list covers the commits too. */
 async function listDecisions(log: DecisionLog, prefix: string): Promise<Decision[]> {
   for (let limit = decisionsMax; ; limit *= 2) {
     const decisions = await log.decisions(prefix, limit)
@@ -260,7 +247,7 @@ async function classifyDoubt(deployment: Deployment, gid: string, { prepared, de
   if (parts === null || parts.number === 0) return null
   const home = deployment.homeOf(parts)
   const preparedBranches = prepared.get(gid) ?? new Map<string, number | null>()
-  // Query home again for this gid. Otherwise a transaction that was decided after the decisions were listed would appear undecided.
+  // Query home again, because the transaction may have been decided after the decisions were listed.
   const stored =
     decisions.get(gid) ??
     (home === null || unavailable.has(home.name)

@@ -14,19 +14,15 @@ import type { Doubt, DoubtSearch, DoubtVerdict, FoundDoubts } from './in-doubt.t
 
 export const doubtVerdicts: readonly DoubtVerdict[] = ['commit', 'abort', 'forget']
 
-/** How long to keep retrying while another database session holds a branch of the transaction, in milliseconds. */
 const busyRetryMsMax = 10_000
 const retryBaseMs = 100
 const retryMsMax = 1_000
-/** The admin routes list a transaction only if it is still in doubt after this many milliseconds. */
+/** The admin routes list a transaction only if it is still in doubt after this time. */
 const stillAfterMs = 500
 /** The maximum number of one coordinator's transactions that the admin routes count. */
 const countedMax = 1_000
 
-/**
- * Lists twice, `afterMs` apart, and returns the transactions that were in doubt both times. This filters out running
- * transactions, which are briefly in doubt while they commit.
- */
+/** Lists twice, `afterMs` apart. This filters out running transactions, which are briefly in doubt while they commit. */
 export async function listPersistentDoubts(list: () => Promise<Doubt[]>, afterMs: number): Promise<Doubt[]> {
   const first = await list()
   if (afterMs === 0 || first.length === 0) return first
@@ -35,7 +31,7 @@ export async function listPersistentDoubts(list: () => Promise<Doubt[]>, afterMs
   return (await list()).filter(({ gid }) => before.has(gid))
 }
 
-/** Calls `resolve`, and repeats the call for a few seconds while another database session holds a branch of the transaction. */
+/** Repeats the call while another database session holds a branch of the transaction. */
 export async function retryWhileBusy(resolve: () => Promise<void>, until = performance.now() + busyRetryMsMax): Promise<void> {
   for (let attempt = 0; ; attempt++) {
     try {
@@ -47,10 +43,7 @@ export async function retryWhileBusy(resolve: () => Promise<void>, until = perfo
   }
 }
 
-/**
- * Returns the current state of each branch that was in doubt. The state comes from the marker row that the branch wrote
- * into its database.
- */
+/** Returns the current state of each branch that was in doubt, according to its marker. */
 export async function readBranchStates(opened: Deployment, { gid, branches }: Doubt): Promise<Doubt['branches']> {
   return Promise.all(
     branches.map(async (branch) => {

@@ -1,7 +1,6 @@
 /**
- * Infers the decision of a transaction from its commit markers. A commit marker is a row in a branch's database that
- * proves how the branch ended. The markers are needed when home cannot provide the decision: home is lost, is
- * unavailable, is not connected to this process, or was restored without the decision.
+ * Infers the decision of a transaction from its commit markers. The markers are needed when home cannot provide the
+ * decision: home is lost, is unavailable, is not connected to this process, or was restored without the decision.
  *
  * A branch commits only after the decision to commit, and is rolled back only after the decision to abort. One marker
  * therefore proves the decision for all other branches.
@@ -10,19 +9,13 @@ import type { BranchEnd } from '../../../databases/participant-contract.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
 import type { Deployment } from './deployment-databases.ts'
 
-/**
- * Returns the decision that the commit markers prove, or null if they prove nothing. If the markers disagree, 'commit'
- * wins, because a committed branch cannot be undone.
- */
+/** If the markers disagree, 'commit' wins, because a committed branch cannot be undone. Null if they prove nothing. */
 export function verdictFromMarkers(markers: readonly (BranchEnd | null)[]): 'commit' | 'abort' | null {
   if (markers.includes('committed')) return 'commit'
   return markers.includes('aborted') ? 'abort' : null
 }
 
-/**
- * Reads the transaction's commit markers from all databases that are not in `except`, and returns the decision that
- * they prove. A database that does not respond, or not within `msMax`, is ignored.
- */
+/** Reads all databases that are not in `except`. A database that does not respond within `msMax` is ignored. */
 export async function readVerdictFromMarkers(
   deployment: Deployment,
   gid: string,

@@ -35,7 +35,6 @@ import type { UnconfirmedCommits } from './unconfirmed-commits.ts'
 import type { Deployment } from './deployment-databases.ts'
 import type { Failure, StatsCollector } from './stats-collector.ts'
 
-/** The objects that the coordinator shares with all of its transactions. */
 export interface TransactionDependencies {
   readonly deployment: Deployment
   readonly limits: CoordinatorLimits
@@ -58,7 +57,7 @@ export interface TransactionStart {
   readonly epochs: readonly PartitionEpoch[]
   readonly statementTimeoutMs: number
   readonly lockTimeoutMs: number | undefined
-  /** Fires when the deadline expires or the caller's signal aborts. The transaction then throws the reason of the cancellation. */
+  /** Fires at the deadline, or when the caller's signal aborts. The transaction then throws its reason. */
   readonly cancellation: Cancellation
   readonly attempt: number
   readonly startedAt: number
@@ -73,16 +72,16 @@ export class OpenTransaction implements GlobalTransaction {
   readonly #dependencies: TransactionDependencies
   readonly #start: TransactionStart
   readonly #branches: Branches
-  /** Aborts the statements in flight. It is never triggered while the transaction's commit decision may be on its way to the database. */
+  /** Aborts the statements in flight, but never while the decision may be on its way to the database. */
   readonly #statementAbort = new AbortController()
   readonly #startedAt: number
   #state: 'open' | 'committing' | 'ended' = 'open'
   #prepareMs = 0
   #decideMs = 0
   #aborting: Promise<void> | null = null
-  /** The branches that are prepared or committed. `Branches.abort` must not roll these branches back. */
+  /** `Branches.abort` must not roll these branches back. */
   readonly #preparedOrCommitted = new Set<string>()
-  /** The promise of phase 2, if phase 2 was started while resolving a commit whose response was lost. Otherwise null. */
+  /** Set if phase 2 was started while resolving a commit whose response was lost. */
   #finishing: Promise<boolean> | null = null
 
   constructor(dependencies: TransactionDependencies, start: TransactionStart) {
@@ -106,12 +105,10 @@ export class OpenTransaction implements GlobalTransaction {
     return this.#branches.vote?.error
   }
 
-  /** Fires when the transaction's deadline expires or the caller's signal aborts. */
   get cancellation(): Cancellation {
     return this.#start.cancellation
   }
 
-  /** The names of the databases that the transaction has used so far. */
   get usedDatabases(): string[] {
     return this.#branches.all().map((branch) => branch.participant)
   }
@@ -271,10 +268,7 @@ export class OpenTransaction implements GlobalTransaction {
       : []
   }
 
-  /**
-   * Returns the `decide` function for a log that stores decisions itself, such as etcd. If the log fails, rolls back
-   * the transaction and throws.
-   */
+  /** For a log that stores decisions itself, such as etcd. If the log fails, rolls back the transaction and throws. */
   async #beginDecision<T>(plan: Plan): Promise<CommitOptions<T>['decide']> {
     try {
       const commit = await this.cancellation.race(Promise.resolve(this.#log?.beginDecision?.(this.gid)))
@@ -291,7 +285,7 @@ export class OpenTransaction implements GlobalTransaction {
     throw new HeadraceError('transaction-closed', `The transaction '${this.gid}' has ended, or is being committed.`)
   }
 
-  /** Phase 1: prepares the branches. If a branch fails to prepare, rolls back the whole transaction and throws. */
+  /** Phase 1. If a branch fails to prepare, rolls back the whole transaction and throws. */
   async #prepare(plan: Plan): Promise<void> {
     const { clock } = this.#dependencies
     const startedAt = clock.now()
@@ -345,10 +339,7 @@ export class OpenTransaction implements GlobalTransaction {
     return decided
   }
 
-  /**
-   * Waits for the `decide` function, which commits the transaction's decision. If the function is still running
-   * `settleWaitMs` after the transaction timed out or was cancelled, it is treated as a commit whose response was lost.
-   */
+  /** If `decide` is still running `settleWaitMs` after the cancellation, it counts as a commit whose response was lost. */
   async #awaitDecision<T>(deciding: Promise<T>): Promise<T> {
     const { clock, limits, phaseTwo } = this.#dependencies
     let result = await this.cancellation.race(deciding)
@@ -364,10 +355,7 @@ export class OpenTransaction implements GlobalTransaction {
     throw new HeadraceError('transaction-unknown', `decide() of '${gid}' timed out.`, { details: { gid, home } })
   }
 
-  /**
-   * Determines the result of a commit whose connection was lost. Returns if the transaction committed. Throws if it was
-   * rolled back, or if the result is still unknown.
-   */
+  /** Returns if the transaction committed. Throws if it was rolled back, or if the result is still unknown. */
   async #resolveUnconfirmedCommit(plan: Plan, cause: unknown, failures: readonly Failure[]): Promise<void> {
     const { clock, limits, unconfirmedCommits } = this.#dependencies
     const settling = unconfirmedCommits.start(this.gid, () => this.#queryResult(plan))
@@ -391,10 +379,7 @@ export class OpenTransaction implements GlobalTransaction {
     throw this.#recordEnd(unknown, plan, 'unknown', failures)
   }
 
-  /**
-   * Queries the result of an unconfirmed commit, and retries until the database responds. Then commits or rolls back
-   * the prepared branches to match that result.
-   */
+  /** Retries until the database responds. Then ends the prepared branches to match the result. */
   async #queryResult(plan: Plan): Promise<BranchEnd | 'unknown'> {
     const { phaseTwo, decisionCleaner, gids, deployment } = this.#dependencies
     if (plan.protocol === 'one-phase') {
@@ -424,7 +409,7 @@ export class OpenTransaction implements GlobalTransaction {
     return verdict === 'commit' ? 'committed' : verdict === 'abort' ? 'aborted' : 'unknown'
   }
 
-  /** Phase 2: commits the prepared branches. Waits at most `phase2WaitMs`, after which phase 2 continues in the background. */
+  /** Phase 2. After `phase2WaitMs`, it continues in the background. */
   async #finish(plan: Plan): Promise<Pick<CommitReceipt<unknown>, 'finished' | 'finishing'>> {
     const { clock, phaseTwo, decisionCleaner, limits, live } = this.#dependencies
     const skipsPhaseTwo = plan.protocol === 'one-phase' || plan.prepare.length === 0
@@ -451,7 +436,7 @@ export class OpenTransaction implements GlobalTransaction {
     throw error
   }
 
-  /** Rolls back every branch. `mayBePrepared` is true if the branches in `plan.prepare` may already be prepared. */
+  /** `mayBePrepared` is true if the branches in `plan.prepare` may already be prepared. */
   async #rollBack(error: unknown, plan: Plan, failures: readonly Failure[], mayBePrepared = false): Promise<void> {
     const { clock, phaseTwo, limits, live } = this.#dependencies
     this.#statementAbort.abort(error)
@@ -468,10 +453,7 @@ export class OpenTransaction implements GlobalTransaction {
     this.#recordEnd(error, plan, 'aborted', failures)
   }
 
-  /**
-   * Returns the reason of the cancellation if the transaction was cancelled, and otherwise `error`. The error of an
-   * interrupted call does not say why the call was interrupted.
-   */
+  /** The error of an interrupted call does not say why the call was interrupted. */
   #cancelReasonOr(error: unknown): unknown {
     return this.cancellation.isCancelled ? this.cancellation.reason : error
   }

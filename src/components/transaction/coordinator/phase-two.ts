@@ -48,20 +48,16 @@ export class PhaseTwo {
     return this.#unfinished
   }
 
-  /** A signal that aborts when phase 2 is stopped. No new database calls are started after that. */
+  /** No new database calls are started after this signal has aborted. */
   get stopped(): AbortSignal {
     return this.#lifetime.signal
   }
 
-  /**
-   * Ends all branches of a transaction. Resolves when every branch has ended, with true if all branches ended as
-   * decided. Never rejects.
-   */
+  /** Resolves when every branch has ended, with true if all ended as decided. Never rejects. */
   finish(task: PhaseTwoTask): Promise<boolean> {
     return this.track(this.#finish(task))
   }
 
-  /** Counts `work` as an unfinished transaction until its promise settles. */
   track<T>(work: Promise<T>): Promise<T> {
     this.#unfinished += 1
     const onSettled = (): void => {
@@ -71,10 +67,7 @@ export class PhaseTwo {
     return this.#lifetime.track(work)
   }
 
-  /**
-   * Retries `call` to the named database after any error, and resolves with its first successful result. Resolves with
-   * null if the coordinator stops first.
-   */
+  /** Resolves with null if the coordinator stops before `call` succeeds. */
   async retryUntilDone<T>(database: string, call: () => Promise<T>): Promise<T | null> {
     const { clock, limits, random, onDatabaseRecovered } = this.#dependencies
     const semaphore = this.#semaphores.of(database)
@@ -107,7 +100,7 @@ export class PhaseTwo {
     }
   }
 
-  /** Commits or rolls back one prepared branch. Recovery also uses this method. Throws only errors after which a retry may succeed. */
+  /** Recovery also uses this method. Throws only errors after which a retry may succeed. */
   async endBranch(task: PhaseTwoTask, name: string): Promise<'ended' | 'heuristic'> {
     const { deployment } = this.#dependencies
     const { gid, verdict, home } = task
@@ -135,7 +128,7 @@ export class PhaseTwo {
     return this.#lifetime.close()
   }
 
-  /** Resolves when all transactions have finished phase 2 of their commit, and all of their results are known. */
+  /** Resolves when all transactions have finished phase 2, and all of their results are known. */
   idle(): Promise<void> {
     return this.#lifetime.settled()
   }

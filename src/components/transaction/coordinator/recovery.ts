@@ -8,8 +8,8 @@
  * 2. If home cannot provide the decision, recovery infers it from the commit markers of the other branches
  *    (`markers.ts`).
  * 3. If there is no decision, recovery inserts 'abort' under the decision's primary key. The first insert wins. Only
- *    after that insert is the branch rolled back. In a log that the transaction did not use, recovery decides
- *    nothing, and the branch stays prepared (`registrations.ts`).
+ *    after that insert is the branch rolled back. In a log that the transaction did not use, recovery decides nothing,
+ *    and the branch stays prepared (`registrations.ts`).
  *
  * Step 3 can abort a transaction that a running coordinator was about to commit. The transaction is then rolled back in
  * all databases and retried. This is rare, because recovery ignores the branches of other coordinators for a grace
@@ -17,8 +17,8 @@
  *
  * Recovery also deletes a decision once all of its branches have confirmed. The decision's coordinator may have lost
  * its connection during the commit in home, and may query the result later. It would mistake a missing decision for a
- * rollback. So before recovery deletes the first decision of another incarnation (coordinator instance), it records in
- * home that the incarnation is retired. A coordinator that queries a result also checks for that record.
+ * rollback. So before recovery deletes the first decision of another incarnation, it records in home that the
+ * incarnation is retired. A coordinator that queries a result also checks for that record.
  *
  * An 'abort' that recovery decided for another coordinator is retained, as one row per transaction. That coordinator's
  * commit may still arrive, and must fail because a decision already exists. `isRetired` reports when such a commit can
@@ -87,9 +87,8 @@ export interface RecoveryDependencies {
 }
 
 interface PassState {
-  /** The databases whose prepared branches this pass resolves. */
   readonly databases: readonly Participant[]
-  /** How long the pass waits for the commit markers of each other database, in milliseconds. Null leaves that to the database's timeouts. */
+  /** The wait for the markers of each other database. Null leaves that to the database's timeouts. */
   readonly markerMsMax: number | null
   readonly resolved: RecoveredBranch[]
   readonly heuristics: { gid: string; participant: string }[]
@@ -100,10 +99,7 @@ interface PassState {
   readonly seen: Set<string>
   /** The databases whose prepared branches or decisions could not be listed in this recovery pass. */
   readonly unlisted: Set<string>
-  /**
-   * The databases on which a call failed after a long wait. The recovery pass does not call them again, so that each
-   * delays the other databases only once.
-   */
+  /** The databases on which a call failed after a long wait. The pass skips them, so each delays the others only once. */
   readonly unresponsive: Set<string>
   forgotten: number
 }
@@ -113,7 +109,7 @@ function newPass(databases: PassState['databases'], markerMsMax: PassState['mark
   return { databases, markerMsMax, ...lists, away: {}, seen: new Set(), unlisted: new Set(), unresponsive: new Set(), forgotten: 0 }
 }
 
-/** The state that recovery remembers about a transaction from one recovery pass to the next. Times come from the monotonic clock. */
+/** What recovery remembers about a transaction from one pass to the next. Times come from the monotonic clock. */
 interface Observation {
   readonly firstSeenAt: number
   /** The database or decision log in which recovery most recently found this transaction. */
@@ -122,10 +118,7 @@ interface Observation {
   confirmedAt: number | null
 }
 
-/**
- * If a call fails after this many milliseconds or more, the database is considered unresponsive. A database that
- * refuses a call fails faster.
- */
+/** A database whose call fails after this long is unresponsive. A database that refuses a call fails faster. */
 const unresponsiveMs = 500
 
 /** The number of unfinished transactions per deployment, summed over all open coordinators in this process. */
@@ -155,7 +148,6 @@ export class Recovery {
     detach(this.#run())
   }
 
-  /** Starts the next recovery pass without waiting for the rest of the interval. */
   wake(): void {
     this.#wakeup.wake()
   }
@@ -165,7 +157,7 @@ export class Recovery {
     return this.#lifetime.close()
   }
 
-  /** Resolves with the report of a recovery pass that starts after this call. All calls that arrive before that pass starts share it. */
+  /** Resolves with the report of a pass that starts after this call. All calls before that start share the pass. */
   runPass(): Promise<RecoveryReport> {
     return this.#lifetime.track(this.#passes.run())
   }
@@ -183,8 +175,7 @@ export class Recovery {
     const { signal } = this.#lifetime
     while (!signal.aborted) {
       await this.runPass()
-      // Recovery is triggered each time that a database comes back, which is often if the database keeps failing. This minimum
-      // pause between two rounds of recovery applies even then.
+      // A database that keeps failing triggers recovery each time that it comes back. This pause applies even then.
       await clock.pause(limits.finishBaseMs, signal)
       // Add jitter, so that nodes that start together do not all poll the databases at the same time.
       const ms = limits.recoveryIntervalMs * (0.75 + random() / 2)
@@ -199,8 +190,8 @@ export class Recovery {
     const semaphore = new Semaphore(limits.recoveryCallsMax)
     await this.#recoverBranches(pass, semaphore)
     await Promise.all([...deployment.logs.values()].map((log) => this.#cleanUpDecisions(log, pass, semaphore)))
-    // Remember when a gid was first seen, even while its database is unavailable. Otherwise a database that repeatedly fails and
-    // recovers would forever restart the grace period that recovery gives the transaction.
+    // Remember when a gid was first seen, even while its database is unavailable. Otherwise a database that keeps
+    // failing would forever restart the grace period.
     for (const [gid, { listedBy }] of this.#observations)
       if (!pass.seen.has(gid) && !pass.unlisted.has(listedBy)) this.#observations.delete(gid)
     const unavailable = Object.keys(pass.away)
@@ -230,7 +221,6 @@ export class Recovery {
     return this.#heuristicGids
   }
 
-  /** Lists the prepared branches of the pass's databases concurrently, and resolves the branches that are in doubt. */
   async #recoverBranches(pass: PassState, semaphore: Semaphore): Promise<void> {
     const { live, deployment } = this.#dependencies
     const prepared = new Map<string, string[]>()
@@ -246,8 +236,7 @@ export class Recovery {
       [...prepared].map(([gid, names]) =>
         semaphore.use(async () => {
           const parts = parseGid(gid)
-          // Skip ids that are not Headrace gids, because other programs may use the same prefix. Also skip transactions that are
-          // running in this coordinator, because they are not in doubt.
+          // Other programs may use the same prefix. Transactions that are running in this coordinator are not in doubt.
           if (parts === null || live.has(gid)) return
           const log = deployment.homeOf(parts)
           const { firstSeenAt } = this.#observe(gid, names[0] as string, pass)
@@ -299,7 +288,7 @@ export class Recovery {
     return readVerdictFromMarkers(this.#dependencies.deployment, gid, [...names, ...pass.unresponsive], pass.markerMsMax)
   }
 
-  /** Concurrently commits or rolls back the branches, according to the decision. Returns true if all branches have confirmed. */
+  /** Returns true if all branches have confirmed. */
   async #endBranches(task: PhaseTwoTask, pass: PassState, onEnded: (participant: string) => void = () => undefined): Promise<boolean> {
     const { phaseTwo, deployment } = this.#dependencies
     const { gid, verdict, participants } = task
@@ -320,9 +309,8 @@ export class Recovery {
   }
 
   /**
-   * Deletes the transaction decisions that one decision store no longer needs. The store lists its oldest decisions
-   * first, and these may all have to be retained. So the listing is repeated with a larger limit until it also includes
-   * newer decisions.
+   * A log lists its oldest decisions first, and these may all have to be retained. So the listing is repeated with a
+   * larger limit until it also includes newer decisions.
    */
   async #cleanUpDecisions(log: DecisionLog, pass: PassState, semaphore: Semaphore): Promise<void> {
     const { limits, deployment } = this.#dependencies
@@ -388,13 +376,13 @@ export class Recovery {
     return observation
   }
 
-  /** Returns true if recovery must not touch the transaction yet. Only the transactions of other coordinators have a grace period. */
+  /** Only the transactions of other coordinators have a grace period. */
   #isInGracePeriod(firstAt: number, parts: GidParts): boolean {
     const { clock, gids, limits } = this.#dependencies
     return !gids.isOwn(parts) && clock.now() - firstAt < limits.graceMs && !this.#isRetired(parts)
   }
 
-  /** Calls the user's `isRetired` option. If that function throws, the coordinator is assumed not to be retired. */
+  /** If the user's function throws, the coordinator is assumed not to be retired. */
   #isRetired(parts: GidParts): boolean {
     try {
       return this.#dependencies.isRetired(parts)
@@ -403,10 +391,7 @@ export class Recovery {
     }
   }
 
-  /**
-   * Runs `call` against the named database. Returns undefined if the call fails or the database is unresponsive. The
-   * next recovery pass then retries.
-   */
+  /** Returns undefined if the call fails or the database is unresponsive. The next pass then retries. */
   async #tryCall<T>(name: string, pass: PassState, call: () => Promise<T>): Promise<T | undefined> {
     if (pass.unresponsive.has(name)) return undefined
     const { clock } = this.#dependencies

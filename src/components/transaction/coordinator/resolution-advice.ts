@@ -1,5 +1,5 @@
 /**
- * Advises which verdict (commit or abort) is safe for an in-doubt transaction whose home cannot be queried.
+ * Advises which verdict is safe for an in-doubt transaction whose home cannot be queried.
  *
  * A verdict is proven only if one of the databases has already committed or rolled back the transaction. A home that
  * was not found may still exist, and may have decided to commit. Only an operator can know whether home is really lost.
@@ -17,23 +17,18 @@ import { mayHaveEnded } from './inspect.ts'
 const claimsMax = 1_000
 
 export interface Advice {
-  /**
-   * The way to resolve the in-doubt transaction that is safe whether or not home still exists. Null if the evidence
-   * proves neither commit nor abort.
-   */
+  /** The verdict that is safe whether or not home still exists. Null if the evidence proves neither commit nor abort. */
   readonly verdict: 'commit' | 'abort' | null
-  /** How to resolve the in-doubt transaction if home is permanently lost. Null if there is not enough evidence for a recommendation. */
+  /** The verdict if home is permanently lost. Null if there is not enough evidence for a recommendation. */
   readonly ifHomeIsLost: 'commit' | 'abort' | null
   /** The explanation of the advice, split into lines that fit a terminal. */
   readonly why: readonly string[]
 }
 
 /**
- * Returns advice on how to resolve an in-doubt transaction. Returns null if no branch is still prepared. Otherwise
- * there is advice in two cases: the transaction's home is unknown, or the transaction may have committed or rolled back
- * in a database that is now unreachable. In all other cases, returns null.
- *
- * `mayHaveFiles` is true if the app may have SQLite files, which this function does not inspect.
+ * There is advice only if a branch is still prepared, and either home is unknown, or the transaction may have ended in
+ * a database that is now unreachable. `mayHaveFiles` is true if the app may have SQLite files, which this function does
+ * not inspect.
  */
 export async function resolutionAdvice(deployment: Deployment, doubt: Doubt, mayHaveFiles: boolean): Promise<Advice | null> {
   const { state, verdict, branches } = doubt
@@ -80,10 +75,7 @@ const unprovenLines = [
   'committed in a database that you did not specify, and resolve it the same way.',
 ]
 
-/**
- * Returns true if the deployment belongs to an app's home. An app's home writes a claim row with the deployment's name
- * into every database that it uses.
- */
+/** An app's home writes a claim with the deployment's name into every database that it uses. */
 async function isHomeOfApp({ name, participants }: Deployment): Promise<boolean> {
   const claims = await Promise.all([...participants.values()].map((each) => each.decisions(claimPrefix, claimsMax).catch(() => [])))
   return claims.flat().some((claim) => claim.participants.includes(name))

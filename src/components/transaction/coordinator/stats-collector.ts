@@ -58,10 +58,7 @@ export interface TransactionStats {
   readonly retries: number
 }
 
-/**
- * Statistics are recorded for each set of databases that a transaction uses, up to this number of sets. All further
- * sets are counted together, in one entry with an empty list of databases.
- */
+/** All further sets of databases are counted together, in one entry with an empty list of databases. */
 const setsMax = 64
 
 type FailureKind = 'statement' | 'prepare' | 'commit'
@@ -86,10 +83,7 @@ export class StatsCollector {
   #callerAborts = 0
   #retries = 0
 
-  /**
-   * Records the result of one transaction attempt. `protocol` is null if the attempt was rolled back before a commit
-   * protocol was chosen.
-   */
+  /** `protocol` is null if the attempt was rolled back before a commit protocol was chosen. */
   recordAttempt(
     databases: readonly string[],
     protocol: Protocol | null,

@@ -10,10 +10,7 @@ import type { OpenTransaction } from './open-transaction.ts'
 
 /** The savepoints inside which the current code is running. All transactions in the process share this storage. */
 const enclosingSavepoints = new AsyncLocalStorage<readonly symbol[]>()
-/**
- * The number of open savepoints in this process. AsyncLocalStorage slows down every promise in the process, so
- * `enclosingSavepoints` is disabled when the last savepoint closes.
- */
+/** AsyncLocalStorage slows down every promise in the process, so it is disabled when the last savepoint closes. */
 let openSavepointCount = 0
 
 const signalKey = Symbol('signal')
@@ -31,10 +28,7 @@ const signalProperty: PropertyDescriptor = {
   },
 }
 
-/**
- * Calls the transaction's callback, then waits for any savepoint that the callback left open. Without that wait, the
- * commit would include only part of the savepoint's work.
- */
+/** Also waits for any savepoint that the callback left open. Otherwise the commit would include only part of its work. */
 export async function runCallback<T>(
   tx: OpenTransaction,
   keys: ReadonlyMap<string, string>,

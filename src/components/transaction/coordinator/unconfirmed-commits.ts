@@ -8,28 +8,22 @@ import { parseGid, retirementGid } from './global-transaction-id.ts'
 import type { PhaseTwo } from './phase-two.ts'
 import { decideAbort, isWrongLog } from './registrations.ts'
 
-/** The maximum number of results that are stored for `coordinator.ended(gid)`. */
 const resultsMax = 10_000
 
 /**
- * The result of querying home for a decision. 'lost' means that another process has marked this incarnation (instance)
- * of the coordinator as retired, and may have deleted the decision since. In that case, a missing decision does not
- * prove a rollback. 'wrong-log' means that home has lost or never had the transaction's registration.
+ * 'lost' means that another process has retired this incarnation, and may have deleted the decision since. A missing
+ * decision then proves no rollback. 'wrong-log' means that home has lost or never had the transaction's registration.
  */
 export type Verdict = 'commit' | 'abort' | 'lost' | 'wrong-log'
 
-/**
- * Stores the decision 'abort' unless a decision already exists, and returns the decision that applies. The first insert
- * wins, whether it comes from the coordinator or from recovery.
- */
+/** Returns the decision that applies. The first insert wins, whether it comes from the coordinator or from recovery. */
 export async function abortUnlessDecided(log: DecisionLog, gid: string, participants: readonly string[]): Promise<Verdict> {
   const parts = parseGid(gid)
   if (parts === null) throw new HeadraceError('internal', `'${gid}' is not a gid.`)
   const decision = await decideAbort(log, gid, participants).catch((error: unknown) => (isWrongLog(error) ? null : Promise.reject(error)))
   if (decision === null) return 'wrong-log'
   if (decision.verdict === 'commit') return 'commit'
-  // Read the decision first, and only then check whether the coordinator's incarnation (instance) is marked as retired. Recovery
-  // marks another incarnation as retired before it deletes any of that incarnation's decisions.
+  // Read the retirement after the decision, because recovery retires an incarnation before it deletes its decisions.
   return (await log.decision(retirementGid(parts))) === null ? 'abort' : 'lost'
 }
 
@@ -41,10 +35,7 @@ export class UnconfirmedCommits {
     this.#phaseTwo = phaseTwo
   }
 
-  /**
-   * Calls `queryResult` to determine the result of the transaction, and stores that result. The transaction counts as
-   * unfinished until the query completes.
-   */
+  /** The transaction counts as unfinished until the query completes. */
   start(gid: string, queryResult: () => Promise<BranchEnd | 'unknown'>): Promise<BranchEnd | 'unknown'> {
     const result = this.#phaseTwo.track(queryResult())
     const [oldest] = this.#results.keys()
@@ -53,10 +44,7 @@ export class UnconfirmedCommits {
     return result
   }
 
-  /**
-   * Waits for the result of a transaction that failed with 'transaction-unknown'. Resolves with 'unknown' if this
-   * process can no longer determine the result.
-   */
+  /** Resolves with 'unknown' if this process can no longer determine the result. */
   resultOf(gid: string): Promise<BranchEnd | 'unknown'> {
     const result = this.#results.get(gid)
     if (result !== undefined) return result

@@ -5,12 +5,11 @@ import { reasonInJson, reasonInText, withReason } from './service-reason.ts'
 
 export interface HttpAnswer {
   readonly status: number
-  /** The parsed JSON body of the response. Null if the body was empty. */
+  /** Null if the body was empty. */
   readonly body: unknown
 }
 
 const responseDepthMax = 32
-/** The 4xx status codes that indicate a transient failure. */
 const retryableStatuses: ReadonlySet<number> = new Set([408, 425, 429])
 
 type ResponseHeaders = Readonly<Record<string, string | readonly string[] | undefined>>
@@ -37,7 +36,7 @@ export function parseResponse(url: URL, status: number, headers: ResponseHeaders
   })
 }
 
-/** Returns the parsed body. If the body is not acceptable JSON, `flaw` says why, and the body is null. */
+/** If the body is not acceptable JSON, `flaw` says why, and the body is null. */
 function parseBody(type: string, isPlain: boolean, text: string): { readonly body: unknown; readonly flaw?: string } {
   if (text === '') return { body: null }
   if (!isPlain || !/^application\/([a-z.-]+\+)?json\b/i.test(type))

@@ -23,10 +23,7 @@ export const finishLimits: CallLimits = Object.freeze({ retriesMax: 20, retryBas
 
 export const callLimitNames = ['retriesMax', 'retryBaseMs', 'retryMaxMs', 'timeoutMs'] as const
 
-/**
- * Validates the retry limits and the timeout of a call, and fills in the defaults. Throws 'option-unknown' or
- * 'option-invalid'. The error message includes `owner`, which names the saga step or participant.
- */
+/** Throws 'option-unknown' or 'option-invalid'. `owner` names the step or participant in the error message. */
 export function checkCallLimits(owner: string, options: Optional<CallLimits>, defaults: CallLimits): CallLimits {
   checkNames(owner, options, callLimitNames)
   const limits = {

@@ -33,7 +33,7 @@ export interface RunDefinition<Name extends string = string, Input = unknown, Re
   results(state: RunState): Results
 }
 
-/** The valid names of steps and participants. The names are restricted because they are used in HTTP headers and idempotency keys. */
+/** The names of steps and participants are restricted because they are used in HTTP headers and idempotency keys. */
 const branchPattern = /^[a-zA-Z][a-zA-Z0-9_-]{0,39}$/
 const branchesMax = 100
 
@@ -52,7 +52,7 @@ export function checkFunction(owner: string, name: string, value: unknown): void
   if (typeof value !== 'function') throw new HeadraceError('saga-invalid', `${owner} needs a function ${name}.`)
 }
 
-/** Throws 'saga-invalid' if the value is not a run definition, for example if the caller passed the definition's name instead. */
+/** Throws 'saga-invalid', for example if the caller passed the definition's name instead. */
 export function checkDefinition(method: string, definition: { readonly storedName: string }): void {
   if (typeof definition?.storedName === 'string') return
   const hint = typeof definition === 'string' ? ', not its name' : ''
@@ -64,10 +64,7 @@ export function checkKeys(owner: string, value: unknown, knownKeys: readonly str
   checkNames(owner, value, knownKeys)
 }
 
-/**
- * Returns the name under which the saga log stores the runs of a definition. Throws 'saga-invalid' if the name or the
- * input schema is invalid.
- */
+/** Throws 'saga-invalid' if the name or the input schema is invalid. */
 export function storedName(kind: RunKind, name: unknown, input: unknown): string {
   const stored = `${kind}/${String(name)}`
   if (typeof name !== 'string' || !runNamePattern.test(stored) || !isStorable(stored)) {

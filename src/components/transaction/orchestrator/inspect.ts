@@ -11,18 +11,14 @@ import type { RunView } from './orchestrator-contract.ts'
 import { parseRecord, type RunRecord } from './journal.ts'
 import { errorOf, namesOf, viewOf } from './run-view.ts'
 
-/** The number of runs to read per page when all parked runs are listed. */
 const pageSize = 500
-/** The interval at which runs are polled until they finish, in milliseconds. */
 const pollMs = 200
 
 const kinds = ['saga', 'tcc', 'three-phase']
 
-/** A call to a saga step or to a participant. */
 export interface RunCall {
   readonly branch: string
   readonly operation: string
-  /** The number of attempts that were started for this call. */
   readonly attempts: number
 }
 
@@ -34,7 +30,6 @@ export interface RunListing extends RunView {
 }
 
 export interface RunStory extends RunListing {
-  /** The records of the run's journal, in order. */
   readonly records: readonly RunRecord[]
 }
 
@@ -54,7 +49,6 @@ export interface RunFilter {
   readonly limit: number
 }
 
-/** Lists the runs that match an operator's filter. */
 export async function findRuns(log: SagaLog, { status, name, after, limit }: RunFilter): Promise<RunListing[]> {
   const found: RunListing[] = []
   for (const each of status === undefined ? (['parked', 'running'] as const) : [status])
@@ -74,16 +68,12 @@ export async function listParkedIds(log: SagaLog, name: string | undefined): Pro
   }
 }
 
-/**
- * Builds the filter that selects runs by the name of their definition (a saga, TCC transaction or three-phase commit).
- * The name may include the kind, as in `saga/trip`. A name without a kind matches definitions of every kind.
- */
+/** The name may include the kind, as in `saga/trip`. A name without a kind matches definitions of every kind. */
 function nameFilter(name: string | undefined): { readonly names?: readonly string[] } {
   if (name === undefined) return {}
   return { names: name.includes('/') ? [name] : kinds.map((kind) => `${kind}/${name}`) }
 }
 
-/** Returns one run with its journal, or null if no run has this id. */
 export async function showRun(log: SagaLog, id: string): Promise<RunStory | null> {
   const [run] = await log.read([id])
   if (run === undefined) return null
@@ -92,9 +82,8 @@ export async function showRun(log: SagaLog, id: string): Promise<RunStory | null
 }
 
 /**
- * Resumes a parked run, so that it retries the call that caused it to be parked. The retry counts are reset. The run is
- * then assigned to no process, and an orchestrator that has the run's definition claims it at its next poll. Returns
- * false if the run is not parked.
+ * The run retries the call that parked it, with reset retry counts. It is assigned to no process, and an orchestrator
+ * with its definition claims it at the next poll. Returns false if the run is not parked.
  */
 export function redriveRun(log: SagaLog, id: string): Promise<boolean> {
   const record: RunRecord = { kind: 'redriven', at: Date.now() }
@@ -166,7 +155,6 @@ export interface InspectedOrchestrator {
   redrive(id: string): Promise<boolean>
 }
 
-/** Returns the source of the parked runs of an orchestrator's definitions for the admin routes. */
 export function parkedRunSource({ deployment, log, names, redrive }: InspectedOrchestrator): AttentionSource {
   const scope = digestOfNames(deployment, log.engine, locationOf(log))
   // The epoch of a run increases with every redrive, so a run that is parked again has a new ref.

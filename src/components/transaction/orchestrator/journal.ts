@@ -60,7 +60,7 @@ export class RunState {
   #decision: Decision | null = null
   #error: RunError | null = null
 
-  /** Rebuilds the state of a run from its journal records. Throws 'data-corrupt' if a record cannot be parsed. */
+  /** Throws 'data-corrupt' if a record cannot be parsed. */
   static of(records: readonly string[]): RunState {
     const state = new RunState()
     for (const text of records) state.apply(parseRecord(text))
@@ -76,7 +76,6 @@ export class RunState {
     return this.#error
   }
 
-  /** The branch and operation of every call that the run has ever started. */
   get called(): { readonly branch: string; readonly operation: string }[] {
     return [...this.#calls.keys()].map((key) => {
       const [branch = '', operation = ''] = key.split('/')
@@ -127,7 +126,7 @@ export class RunState {
   }
 }
 
-/** Parses one journal record. Throws 'data-corrupt' if the text is not valid JSON. */
+/** Throws 'data-corrupt' if the text is not valid JSON. */
 export function parseRecord(text: string): RunRecord {
   try {
     return JSON.parse(text) as RunRecord
@@ -136,7 +135,6 @@ export function parseRecord(text: string): RunRecord {
   }
 }
 
-/** Converts any thrown value into the `RunError` that a journal record stores. */
 export function runError(error: unknown, branch = '', operation = ''): RunError {
   return { branch, operation, code: codeOf(error), message: errorMessage(error, messageLengthMax) }
 }

@@ -23,7 +23,6 @@ export type RunStatus = 'running' | 'completed' | 'undone' | 'parked'
 export const runIdPattern = /^[\x21-\x7e]{1,128}$/
 /** The stored name of a run consists of its kind, a slash, and the name of its definition. */
 export const runNamePattern = /^[a-z0-9-]{1,16}\/[a-zA-Z][a-zA-Z0-9._-]{0,63}$/
-/** The name of a process that executes runs, such as sagas, consists of letters, digits, dots, dashes and colons. */
 export const runOwnerPattern = /^[A-Za-z0-9.:-]{1,100}$/
 
 export interface NewRun {
@@ -71,7 +70,7 @@ export interface ClaimRequest {
    * assigned to no process.
    */
   readonly from: readonly string[]
-  /** The process takes over only the runs of the saga, TCC or three-phase commit definitions with these names. */
+  /** Only the runs of the definitions with these names are taken over. */
   readonly names: readonly string[]
   readonly limit: number
   /** The ids of runs that this process must not take ownership of. Default: none. */
@@ -159,10 +158,7 @@ export const runTable = 'saga_run'
 export const recordTable = 'saga_record'
 export const ownerTable = 'saga_owner'
 
-/**
- * One row of `saga_run`. This is a type alias instead of an interface, so that TypeScript accepts it as a row in
- * database methods such as `insertMany`.
- */
+/** A type alias instead of an interface, so that TypeScript accepts it as a row in methods such as `insertMany`. */
 export type RunRow = {
   readonly id: string
   readonly name: string
@@ -182,7 +178,7 @@ export function newRunRow({ id, name, gid, input, owner }: NewRun, now: number):
   return { id, name, gid, input, status: 'running', owner, epoch, records: 0, error: null, started_at: now, changed_at: now }
 }
 
-/** Converts a row of `saga_run` into a `StoredRun`. Depending on the engine, integers may arrive as bigint or text. */
+/** Depending on the engine, integers may arrive as bigint or text. */
 export function parseRunRow(row: Readonly<Record<string, unknown>>): StoredRun {
   return {
     id: String(row['id']),
@@ -199,7 +195,6 @@ export function parseRunRow(row: Readonly<Record<string, unknown>>): StoredRun {
   }
 }
 
-/** Converts a result row of the query that counts runs into a `RunCensus`. */
 export function parseRunCountRow(row: Readonly<Record<string, unknown>>): RunCensus {
   return {
     name: String(row['name']),

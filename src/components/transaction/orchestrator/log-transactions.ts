@@ -1,6 +1,6 @@
 /**
- * Runs the database transactions of a saga log. Each transaction writes a commit marker, a row that proves how the
- * transaction ended. If the response to a commit is lost, that marker determines the result.
+ * Runs the database transactions of a saga log. Each transaction writes a commit marker. If the response to a commit is
+ * lost, that marker determines the result.
  */
 import { randomBytes } from 'node:crypto'
 import type { Database } from '../../../databases/contract.ts'
@@ -8,16 +8,11 @@ import type { BranchEnd, Participant } from '../../../databases/participant-cont
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { retry, isRetryable } from '../../../std/async/retry.ts'
 
-/** The commit markers of finished transactions are deleted in batches of this size. */
 const cleanupBatchSize = 50
-/**
- * The maximum number of commit markers that stay queued for deletion while deleting fails. Beyond this limit, the
- * oldest markers remain in the database.
- */
+/** While deleting fails, only this many markers stay queued. The oldest markers beyond that remain in the database. */
 const markersMax = 1_000
-/** How many times a rolled-back transaction is retried. */
 const conflictsMax = 5
-/** The minimum time for which the database server allows a transaction to be idle, in milliseconds. */
+/** The minimum time for which the server allows a transaction to be idle. */
 const idleMsMin = 1_000
 const backoffOptions = { baseMs: 10, maxMs: 500, signal: undefined }
 
@@ -27,10 +22,7 @@ export class LogTransactions {
   readonly #settleWaitMs: number
   readonly #prefix = `sagalog_${randomBytes(8).toString('hex')}`
   #sequence = 0
-  /**
-   * The gids of finished transactions whose commit markers can be deleted. If the process dies, these markers remain in
-   * the database, as one row each.
-   */
+  /** The markers that can be deleted. If the process dies, they remain in the database, as one row each. */
   #finishedGids: string[] = []
 
   constructor(participant: Participant, statementTimeoutMs: number, settleWaitMs: number) {
@@ -40,8 +32,8 @@ export class LogTransactions {
   }
 
   /**
-   * Runs `work` in one transaction. Retries the transaction if it is known to have been rolled back, either by a
-   * conflict or during its commit. Also retries once if the session was lost before the commit.
+   * Retries the transaction if it is known to have been rolled back, by a conflict or during its commit. Also retries
+   * once if the session was lost before the commit.
    */
   run<T>(work: (database: Database) => Promise<T>): Promise<T> {
     let isRolledBack = false
@@ -66,8 +58,7 @@ export class LogTransactions {
         // fails with 'transaction-unknown' instead. Retry once, because the server may be healthy: it also terminates a session
         // whose client process was busy for too long.
         const isFirstLoss = code === 'engine-unavailable' && ++sessionsLost === 1
-        // Do not delete the marker row that records a transaction as aborted. A delayed commit of that transaction may still
-        // reach the database, and the existing marker must make that commit fail.
+        // Keep an abort marker. A delayed commit may still reach the database, and the marker must make that commit fail.
         isRolledBack = code === 'sql-conflict' || end === 'aborted' || isFirstLoss
         if (end !== 'committed' || result === null) throw error
       }
@@ -78,7 +69,7 @@ export class LogTransactions {
     return retry(runAttempt, { ...backoffOptions, shouldRetry: (_, attempt) => isRolledBack && attempt <= conflictsMax })
   }
 
-  /** Deletes the commit markers of finished transactions. Never rejects. */
+  /** Never rejects. */
   async deleteMarkers(): Promise<void> {
     const gids = this.#finishedGids.splice(0)
     try {
@@ -88,10 +79,7 @@ export class LogTransactions {
     }
   }
 
-  /**
-   * Determines the result of a commit whose response was lost. Returns null if the database does not report the result
-   * within `settleWaitMs`.
-   */
+  /** Returns null if the database does not report the result of the commit within `settleWaitMs`. */
   #settle(gid: string): Promise<BranchEnd | null> {
     return retry(() => this.#participant.settle(gid), {
       ...backoffOptions,

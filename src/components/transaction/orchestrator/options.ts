@@ -60,7 +60,7 @@ interface OptionsToCheck extends Optional<OrchestratorLimits> {
   readonly node?: string | undefined
 }
 
-/** Validates the options of an orchestrator, and returns its limits. Throws 'option-unknown' or 'option-invalid'. */
+/** Throws 'option-unknown' or 'option-invalid'. */
 export function checkOrchestratorOptions(options: OptionsToCheck): OrchestratorLimits {
   checkNames('createOrchestrator', options, optionNames)
   checkDeployment(options.deployment)

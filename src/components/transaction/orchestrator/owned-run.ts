@@ -63,10 +63,7 @@ export interface RunDependencies {
   readonly closing: AbortSignal
 }
 
-/**
- * The retry policy for a write to the saga log. If all retries fail, this process abandons the run. The unwritten
- * results are then lost, so their calls are repeated.
- */
+/** If all retries fail, this process abandons the run. The unwritten results are lost, so their calls are repeated. */
 const appendRetries = { max: 3, baseMs: 20, maxMs: 200 }
 
 export class OwnedRun {
@@ -85,7 +82,7 @@ export class OwnedRun {
   #pending: string[] = []
   #appendInFlight: Promise<void> | null = null
 
-  /** Rebuilds the run's state from its records. Throws 'data-corrupt' if the journal cannot be parsed. */
+  /** Throws 'data-corrupt' if the journal cannot be parsed. */
   constructor(run: StoredRun, records: readonly string[], dependencies: RunDependencies) {
     const [kind = '', name = ''] = run.name.split('/')
     this.id = run.id
@@ -112,14 +109,14 @@ export class OwnedRun {
     this.#abandonController.abort(why)
   }
 
-  /** Calls `callback` after `ms`, unless the timer is cancelled first. If `ms` is zero or negative, calls `callback` synchronously. */
+  /** If `ms` is zero or negative, calls `callback` synchronously. */
   after(ms: number, callback: () => void): { cancel(): void } {
     if (ms > 0) return { cancel: startTimeout(this.#dependencies.clock, ms, callback) }
     callback()
     return { cancel: () => undefined }
   }
 
-  /** Buffers a journal record. The record changes the in-memory state immediately, and becomes durable with the next `flush`. */
+  /** The record changes the in-memory state immediately, and becomes durable with the next `flush`. */
   note(record: RunRecord): void {
     this.state.apply(record)
     this.#pending.push(JSON.stringify(record))
@@ -128,13 +125,9 @@ export class OwnedRun {
     this.#publishEvent('turned', { branch, operation }, 0, code, 0)
   }
 
-  /**
-   * Resolves when all buffered journal records of the run are stored in the saga log. Throws `RunLeft` if this process
-   * has abandoned the run, or if the write fails.
-   */
+  /** Throws `RunLeft` if this process has abandoned the run, or if the write fails. */
   async flush(): Promise<void> {
-    // Wait for one microtask, so that concurrent calls can buffer their records too. All of these records are then written to the
-    // saga log in one append.
+    // Wait for one microtask, so that the records of concurrent calls share this append.
     await Promise.resolve()
     while (this.#pending.length > 0 || this.#appendInFlight !== null) {
       this.left.throwIfAborted()
@@ -146,7 +139,7 @@ export class OwnedRun {
     this.left.throwIfAborted()
   }
 
-  /** Writes the run's buffered journal records to the saga log, together with the run's final status. */
+  /** Writes the buffered records together with the final status. */
   async end(status: 'completed' | 'undone' | 'parked', error: RunError | null): Promise<void> {
     if (this.#appendInFlight !== null) await this.#appendInFlight
     this.left.throwIfAborted()
@@ -228,10 +221,7 @@ export class OwnedRun {
     }
   }
 
-  /**
-   * Serializes and parses the result of a call, so that it has the same form as when it is read back from the saga log.
-   * Returns an error if the result is not JSON or is too large.
-   */
+  /** Gives a result the form that it has when it is read back from the log. It must be JSON, and not too large. */
   #checkResult(value: unknown, branch: string): { readonly value: unknown } | { readonly error: unknown } {
     if (value === undefined) return { value }
     try {
@@ -288,8 +278,8 @@ export class OwnedRun {
   }
 
   /**
-   * Appends a run's records to the saga log, with retries. Retrying is safe: if an earlier attempt was applied, the run
-   * has more records than the write expects, and the saga log refuses the duplicate.
+   * Retrying is safe: if an earlier attempt was applied, the run has more records than the write expects, and the log
+   * refuses the duplicate.
    */
   async #write(write: RunWrite): Promise<void> {
     const { log, clock, random } = this.#dependencies
@@ -334,10 +324,7 @@ const isTakenOver = (error: unknown): boolean => HeadraceError.is(error) && erro
 
 const isAborted = ({ signal }: CallSpec): boolean => signal?.aborted === true
 
-/**
- * Waits until all promises have settled, then throws the error of the first rejected promise in the list. Unlike
- * `Promise.all`, this leaves no call running after a failure.
- */
+/** Unlike `Promise.all`, this leaves no call running after a failure. Throws the first rejection in the list. */
 export async function settleAllOrThrow<T>(promises: readonly Promise<T>[]): Promise<T[]> {
   const ends = await Promise.allSettled(promises)
   return ends.map((end) => {

@@ -45,15 +45,14 @@ export class Ownership {
     this.owner = options.owner
   }
 
-  /** Starts sending heartbeats, and releasing the runs of processes whose heartbeats have stopped. */
   start(): void {
     this.#hasStarted = true
     detach(this.#lifetime.track(this.#heartbeatLoop()))
   }
 
   /**
-   * Stops the heartbeats and releases this process's runs, so that other processes can take them over immediately. If
-   * the saga log is unavailable, the other processes must wait for `leaseMs`.
+   * Releases this process's runs, so that other processes can take them over immediately. If the log is unavailable,
+   * they must wait for `leaseMs`.
    */
   leave(): Promise<void> {
     return this.#lifetime.close(async () => {
@@ -80,10 +79,7 @@ export class Ownership {
     }
   }
 
-  /**
-   * Releases the runs of dead processes. This runs concurrently with the heartbeat loop, because the database session
-   * of a dead process may keep its rows locked for a while.
-   */
+  /** Runs concurrently with the heartbeats, because a dead process's database session may keep its rows locked for a while. */
   async #releaseRuns(dead: readonly string[]): Promise<void> {
     const { log, onRunsReleased } = this.#options
     this.#isReleasing = true
@@ -93,13 +89,12 @@ export class Ownership {
         await log.leave(owner)
         onRunsReleased()
       } catch {
-        // Ignore the failure. The next heartbeat detects the dead orchestrator again, and retries the release of its runs.
+        // The next heartbeat detects the dead process again, and retries.
       }
     }
     this.#isReleasing = false
   }
 
-  /** Returns the names of the orchestrator processes that are considered dead, so that their runs may be taken over. */
   #findDeadOwners(heartbeats: readonly OwnerHeartbeat[]): string[] {
     const { nodePrefix, limits, clock } = this.#options
     const now = clock.now()

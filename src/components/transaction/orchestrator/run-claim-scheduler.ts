@@ -24,7 +24,7 @@ export interface RunClaimSchedulerDependencies {
   readonly random: () => number
   /** The runs that this process is executing, or has queued for execution. */
   readonly localRuns: ReadonlyMap<string, unknown>
-  /** Aborts when the orchestrator starts closing. After that, this process takes no more runs from the saga log. */
+  /** Aborts when the orchestrator starts closing. No more runs are claimed after that. */
   readonly closing: AbortSignal
   readonly onClaimed: (run: StoredRun) => void
 }
@@ -34,9 +34,9 @@ export class RunClaimScheduler {
   #sweepAt = Number.POSITIVE_INFINITY
   #sweeping: Promise<unknown> | null = null
   #sweepAttempts = 0
-  /** The number of runs that have ended in this process since it last claimed unassigned runs from the saga log. */
+  /** The runs that have ended in this process since the last regular claim. */
   #endedCount = 0
-  /** True if this process last asked the saga log for unassigned runs and got as many as it requested, so more such runs may be waiting. */
+  /** True if the last regular claim got as many runs as it requested. */
   #mayBeMore = false
 
   constructor(dependencies: RunClaimSchedulerDependencies) {
@@ -47,50 +47,41 @@ export class RunClaimScheduler {
     return Math.max(1, this.#sweepAt - this.#dependencies.clock.now())
   }
 
-  /** True if this process has capacity for another run, and the saga log probably has more runs that are assigned to no process. */
+  /** True if this process has capacity, and the log probably has more unassigned runs. */
   get canClaimMore(): boolean {
     const { localRuns, limits } = this.#dependencies
     return this.#mayBeMore && localRuns.size < limits.runsMax
   }
 
   /**
-   * The promise of the sweep in flight, or null. It never rejects. A sweep picks up runs that the saga log has assigned
-   * to this process without the process knowing. It may also claim again a run that this process has just started,
-   * which increases that run's epoch.
+   * The sweep in flight, which never rejects. It may also claim again a run that this process has just started, which
+   * increases that run's epoch.
    */
   get sweeping(): Promise<unknown> | null {
     return this.#sweeping
   }
 
-  /**
-   * Schedules a sweep of the saga log. The saga log may have assigned runs to this process in a response that was lost,
-   * and the sweep finds those runs. The delay before the sweep grows exponentially while the saga log keeps failing.
-   */
+  /** The delay before the sweep grows exponentially while the log keeps failing. */
   scheduleSweep(): void {
     const { limits, random } = this.#dependencies
     this.#sweepIn(backoffMs(this.#sweepAttempts, limits.logRetryBaseMs, limits.logRetryMaxMs, random))
     this.#sweepAttempts += 1
   }
 
-  /**
-   * Records that a run has ended in this process. This shows that the saga log works, so the backoff between sweeps is
-   * reset. A sweep searches for runs that were assigned to this process without its knowledge.
-   */
+  /** An ended run shows that the log works, so the backoff between sweeps is reset. */
   recordRunEnded(): void {
     this.#sweepAttempts = 0
     this.#endedCount += 1
   }
 
   /**
-   * If a sweep of the saga log is due, picks up the runs that were assigned to this process without its knowledge. Then
-   * takes over runs that are assigned to no process. Returns true if more runs may be available immediately. Rethrows
-   * errors from the saga log.
+   * Makes a sweep if one is due, and then a regular claim. Returns true if more runs may be available immediately.
+   * Rethrows errors from the log.
    */
   async poll(): Promise<boolean> {
     const { limits, clock, localRuns } = this.#dependencies
     if (clock.now() >= this.#sweepAt) await this.#sweep()
-    // Each run that ends frees capacity. While runs that this process started are queued for execution, reserve half of that
-    // capacity for runs in the saga log that are assigned to no process.
+    // While runs that this process started are queued, reserve half of the freed capacity for unassigned runs.
     const share = Math.min(Math.ceil(this.#endedCount / 2), this.#queueCapacity())
     this.#endedCount = 0
     return this.#claim('', Math.max(limits.runsMax - localRuns.size, share))
@@ -99,8 +90,7 @@ export class RunClaimScheduler {
   async #sweep(): Promise<void> {
     const { owner, limits, clock } = this.#dependencies
     const capacity = this.#queueCapacity()
-    // A write that this process gave up on may still take effect at any later time. So after the saga log has failed once,
-    // periodically look for runs that it has assigned to this process without the process knowing.
+    // A write that this process gave up on may take effect at any later time, so sweeps repeat after the first failure.
     this.#sweepAt = clock.now() + (capacity > 0 ? limits.leaseMs : limits.pollMs)
     const sweep = this.#claim(owner, capacity)
     this.#sweeping = sweep.catch(() => undefined)
@@ -116,19 +106,15 @@ export class RunClaimScheduler {
   }
 
   /**
-   * Returns how many more runs this process can accept. The capacity is the limit for runs that this process starts
-   * itself, plus `claimBatchMax`. The runs that this process starts therefore cannot use up all the room for runs that
-   * are taken over from the saga log.
+   * The capacity is the limit for runs that this process starts, plus `claimBatchMax`. Those runs therefore cannot use
+   * up all the room for claimed runs.
    */
   #queueCapacity(): number {
     const { limits, localRuns } = this.#dependencies
     return limits.runsMax + limits.startsMax + limits.claimBatchMax - localRuns.size
   }
 
-  /**
-   * Takes over runs that are assigned to the process `from`, or to no process if `from` is empty. Returns true if more
-   * such runs may be available.
-   */
+  /** An empty `from` stands for the unassigned runs. Returns true if more runs may be available. */
   async #claim(from: string, capacity: number): Promise<boolean> {
     const { owner, names, log, limits, localRuns, closing, onClaimed } = this.#dependencies
     const limit = Math.min(limits.claimBatchMax, capacity)

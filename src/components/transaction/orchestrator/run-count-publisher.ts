@@ -25,10 +25,7 @@ export class RunCountPublisher {
     publish('headrace:saga-census', () => ({ deployment: this.#deployment, runs: this.#countsByNameAndStatus(found) }))
   }
 
-  /**
-   * Returns one run count for each combination of definition name (such as a saga's name) and status, even if there are
-   * no such runs, so that a count that drops to 0 is still reported.
-   */
+  /** Includes the combinations without runs, so that a count that drops to 0 is still reported. */
   #countsByNameAndStatus(found: readonly RunCensus[]): DiagnosticEvents['headrace:saga-census']['runs'] {
     const now = Date.now()
     return this.#names.flatMap((stored) =>

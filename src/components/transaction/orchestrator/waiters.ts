@@ -46,13 +46,13 @@ export class Waiters {
     resolveIfEnded(this.#byId.get(run.id) ?? [], run)
   }
 
-  /** Queries the saga log for the runs that callers are waiting for, except the runs that this process is executing. */
+  /** Skips the runs that this process is executing. */
   async poll(isOwn: (id: string) => boolean): Promise<void> {
     const ids = [...this.#byId.keys()].filter((id) => !isOwn(id))
     for (let from = 0; from < ids.length; from += idsPerReadMax) {
       const batch = ids.slice(from, from + idsPerReadMax)
-      // Resolve only the waiting callers that were registered before the saga log is read. A later caller may be waiting for a
-      // run that was started or redriven after that read.
+      // Resolve only the callers that were registered before the read. A later caller may be waiting for a run that was
+      // started or redriven after that read.
       const waitersById = batch.map((id) => [id, [...(this.#byId.get(id) ?? [])]] as const)
       const found = new Map((await this.#log.read(batch)).map((run) => [run.id, run]))
       for (const [id, waiters] of waitersById) resolveIfEnded(waiters, found.get(id))

@@ -25,18 +25,15 @@ import { probeQueue } from './queue-probes.ts'
 import type { ResolvedOptions } from '../options.ts'
 import { hasEvictedQueue, intakeName } from '../topology.ts'
 
-/** The maximum number of messages that one inspection of a RabbitMQ queue reads. */
+/** The maximum number of messages that one inspection reads. */
 export const browseMax = 10_000
-/** The largest prefetch that AMQP's 16-bit count allows. It is used for queues that are only inspected and have no regular consumer. */
+/** The largest prefetch that AMQP's 16-bit count allows. It is used for queues that have no regular consumer. */
 export const prefetchMax = 65_535
-/**
- * Inspecting a queue consumes its messages without acknowledging them. These values are the maximum wait for those
- * messages to return to the queue afterwards, and the polling interval during that wait. Both are in milliseconds.
- */
+/** The maximum wait for the held messages to return to their queue. */
 const requeueWaitMs = 2_000
 const requeuePollMs = 5
 
-/** Acknowledges messages that were consumed to inspect a queue. Resolves when they have been removed from the queue. */
+/** Acknowledges held messages. Resolves when they have been removed from the queue. */
 export type RemoveMessages = (messages: readonly ConsumeMessage[]) => Promise<void>
 
 type Visitor<T> = (messages: readonly ConsumeMessage[], remove: RemoveMessages) => Promise<T>
@@ -44,12 +41,9 @@ type Visitor<T> = (messages: readonly ConsumeMessage[], remove: RemoveMessages) 
 export interface BrowseOptions {
   /** The prefetch count that the queue's consumers use. */
   readonly prefetch: number
-  /**
-   * How long to wait for the next message while browsing a queue, in milliseconds. After this time, the messages that
-   * were counted in the queue but have not arrived are assumed to have expired, and browsing proceeds without them.
-   */
+  /** If no message arrives for this long, the remaining counted messages are assumed to have expired. */
   readonly quietMs: number
-  /** The channel from `withInspectionLock`, if the caller already holds the lock for inspecting the topic's queues. */
+  /** The channel from `withInspectionLock`, if the caller already holds the lock. */
   readonly lockChannel?: Channel
 }
 
@@ -68,22 +62,19 @@ export async function browse<T>(host: InspectionHost, queue: string, visit: Visi
   }
   const run = async (channel: Channel): Promise<T> => {
     const isIntake = queue === intakeName(name)
-    // Another inspection of the queue can hold unacknowledged messages without holding the inspection lock, if its process was
-    // killed or runs an earlier release.
+    // Another inspection can hold messages without the lock, if its process was killed or runs an earlier release.
     if (!isIntake) await waitForNoConsumers(channel, options, queue)
     await restoreEvicted(consuming, options, queue)
     const { ready, consumers } = await queueStateOf(channel, options, queue)
     if (consumers > 0 && !isIntake) throw queueInUseError(queue, ready, consumers)
-    // If the topic's input queue (the intake) has a consumer, there is nothing to inspect, because that consumer forwards the
-    // messages immediately.
+    // If the intake has a consumer, there is nothing to inspect, because that consumer forwards messages immediately.
     if (consumers > 0 || ready === 0) return visitEmpty()
     const { result, remaining } = await holdAndVisit(host, queue, ready, visit, browseOptions)
     try {
       await waitForNoConsumers(channel, options, queue)
       if ((await queueStateOf(channel, options, queue)).ready < remaining) await restoreEvicted(consuming, options, queue, remaining)
     } catch {
-      // The operation on the queue's messages has already taken effect, so return its result even if the broker has just become
-      // unavailable.
+      // The operation has already taken effect, so return its result even if the broker has just become unavailable.
     }
     return result
   }
@@ -142,11 +133,10 @@ export async function waitForRequeue(
   return false
 }
 
-/** Waits for up to `requeueWaitMs` until the queue has no consumers. */
 const waitForNoConsumers = (channel: Channel, options: ResolvedOptions, queue: string): Promise<unknown> =>
   waitForRequeue(channel, options, queue, Number.POSITIVE_INFINITY, requeueWaitMs)
 
-/** Returns the first `count` messages of a queue. They are held unacknowledged by a consumer with the given `prefetch`. */
+/** The returned messages stay unacknowledged. */
 async function holdFirst(
   channel: Channel,
   options: ResolvedOptions,

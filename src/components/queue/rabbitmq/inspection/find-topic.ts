@@ -26,7 +26,7 @@ import {
   delayStepsMs,
 } from '../topology.ts'
 
-/** Returns the number of partitions of a topic. Throws 'topic-unknown' if the topic or one of the groups does not exist. */
+/** Throws 'topic-unknown' if the topic or one of the groups does not exist. */
 export async function findPartitions(
   connection: RabbitConnection,
   options: ResolvedOptions,
@@ -51,10 +51,9 @@ export async function findPartitions(
 }
 
 /**
- * Returns true if a topic was created in the format of Headrace's first release, which has an intake (input) queue but
- * no delay queues. When a later release declares such a topic, it first creates a `first-format` exchange to record the
- * format, and then adds the delay queues. A new topic is never mistaken for an old one, because it gets its intake
- * queue only after its delay queues.
+ * A topic of the first release has an intake but no delay queues. When a later release declares such a topic, it first
+ * creates a `first-format` exchange to record the format, and then adds the delay queues. A new topic is never mistaken
+ * for an old one, because it gets its intake only after its delay queues.
  */
 export async function hasFirstFormat(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<boolean> {
   const isPresent = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
@@ -89,10 +88,7 @@ export async function definedPartitions(connection: RabbitConnection, options: R
   throw topicUnknown(topic)
 }
 
-/**
- * Returns the number of the first partition that does not exist. Doubling finds an upper bound, and a binary search
- * then finds the exact number.
- */
+/** Doubling finds an upper bound, and a binary search then finds the first partition that does not exist. */
 async function countPartitions(isPresent: (partition: number) => Promise<boolean>): Promise<number> {
   let present = 0
   let missing = 1
@@ -109,10 +105,7 @@ async function countPartitions(isPresent: (partition: number) => Promise<boolean
   return present
 }
 
-/**
- * Returns true if the probed queue or exchange exists. Each probe uses a separate channel, because the broker closes
- * the channel if the object is missing.
- */
+/** Each probe uses a separate channel, because the broker closes the channel if the object is missing. */
 async function exists(
   connection: RabbitConnection,
   options: ResolvedOptions,

@@ -20,19 +20,15 @@ export interface InspectionHost extends BrokerContext {
 const retryBaseMs = 10
 const retryMaxMs = 80
 /**
- * How long a queue's cached message count may be used while an inspection of the queue prevents a current count, in
- * milliseconds. If the inspecting process freezes, the broker by default closes its connection within this time, which
- * ends the inspection.
+ * How long a cached count may be used while an inspection prevents a current count. If the inspecting process freezes,
+ * the broker by default closes its connection within this time.
  */
 const countAgeMsMax = 120_000
 
 const countLockHolders = async ({ name, options }: InspectionHost, channel: Channel): Promise<number> =>
   (await queueStateOf(channel, options, definitionName(name))).consumers
 
-/**
- * Calls `run` while holding the lock that lets only one process at a time inspect a topic's queues. Waits up to
- * `timeoutMs` for the lock. `run` may use the lock's AMQP channel to query the state of queues.
- */
+/** Waits up to `timeoutMs` for the lock. `run` may use the lock's channel to query the state of queues. */
 export function withInspectionLock<T>(host: InspectionHost, run: (channel: Channel) => Promise<T>): Promise<T> {
   const { name, consuming, options } = host
   const action = `waiting for a turn at '${definitionName(name)}'`
@@ -55,10 +51,7 @@ export function withInspectionLock<T>(host: InspectionHost, run: (channel: Chann
   })
 }
 
-/**
- * Returns the number of messages in the topic's intake queue, where messages wait to be routed to their partitions. If
- * an inspection of the queue may be holding them unacknowledged, waits for that inspection to finish.
- */
+/** If an inspection may be holding the intake's messages, waits for that inspection to finish. */
 export async function countIntake(host: InspectionHost, channel: Channel): Promise<number> {
   const readState = (on: Channel): Promise<QueueState> => queueStateOf(on, host.options, intakeName(host.name))
   const { ready, consumers } = await readState(channel)
@@ -67,8 +60,7 @@ export async function countIntake(host: InspectionHost, channel: Channel): Promi
 }
 
 /**
- * Counts the messages of queues that may be under inspection. An inspection reads messages by holding them
- * unacknowledged, and the broker's count excludes those messages. Admission control and metrics cannot wait for the
+ * The broker's count excludes the messages that an inspection holds. Admission control and metrics cannot wait for the
  * inspection to finish, so they get the last count from before it started.
  */
 export class InspectionSafeCounts {
@@ -85,8 +77,7 @@ export class InspectionSafeCounts {
     if (state.consumers > 0) {
       const last = this.#last.get(queue)
       const isRecent = last !== undefined && performance.now() - last.at < countAgeMsMax
-      // The queue counts as having at least 1 message, because an operator's inspection is reading its messages, and an
-      // inspection never reads an empty queue.
+      // The queue has at least 1 message, because an inspection never reads an empty queue.
       if (isRecent && (await countLockHolders(host, channel)) > 0) return Math.max(last.ready, state.ready, 1)
       state = await withInspectionLock(host, (lockChannel) => queueStateOf(lockChannel, host.options, queue))
     }

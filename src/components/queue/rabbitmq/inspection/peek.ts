@@ -14,7 +14,7 @@ import type { RabbitLease } from '../leases/lease.ts'
 import { countIntake, type InspectionHost } from './inspection-lock.ts'
 import { againQueueName, partitionQueueName } from '../topology.ts'
 
-/** Returns the next messages of a partition. `leases` returns the leases that this process holds on the partition. */
+/** `leases` returns the leases that this process holds on the partition. */
 export async function peek(
   host: InspectionHost,
   group: string,

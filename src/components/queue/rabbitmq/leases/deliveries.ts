@@ -3,7 +3,7 @@
  * take next.
  *
  * Messages are grouped by *source*. A lease on an ordered partition has one source. A lease on the messages without a
- * key has one source for each priority.
+ * key has one source for each priority. All times are `performance.now()` values.
  */
 import type { ConsumeMessage } from 'amqplib'
 import { Deque } from '../../../../std/collections/deque.ts'
@@ -13,30 +13,25 @@ import { takeOrder } from '../../partition.ts'
 
 export interface Delivered extends MessagePosition {
   readonly raw: ConsumeMessage
-  /** The time of the message's most recent delivery, from `performance.now()`. */
   deliveredAt: number
 }
 
 interface Source {
   /** The messages that the broker has delivered and that `take` has not yet returned. */
   readonly untaken: Deque<Delivered>
-  /** The number of messages that are delivered and not yet acknowledged. */
   held: number
-  /** The time until which the broker is expected to deliver another message from this queue, from `performance.now()`. */
+  /** The time until which the broker is expected to deliver another message. */
   expectMoreUntil: number
 }
 
-/**
- * How long to wait for the broker's next delivery after an acknowledgement has freed space in a full prefetch window,
- * in milliseconds. After this time, the queue is assumed to be empty.
- */
+/** The wait for the next delivery after a full prefetch window has got space. After it, the queue is assumed to be empty. */
 const nextDeliveryMs = 100
 
 export class Deliveries {
   readonly #sources: ReadonlyMap<number, Source>
   /** The unacknowledged messages, indexed by position, in the order of delivery. */
   readonly #held = new SequenceMap<Delivered>()
-  /** The number of `take` calls that returned messages. It determines which message priority the next call checks first. */
+  /** Counts the `take` calls that returned messages. It determines which priority the next call checks first. */
   #takeCount = 0
 
   constructor(partitions: readonly number[]) {
@@ -55,10 +50,7 @@ export class Deliveries {
     return this.#held.get(position)
   }
 
-  /**
-   * Removes an acknowledged message. `prefetch` is the number of unacknowledged messages that the broker allows for the
-   * message's source, which is its ordered partition or its priority.
-   */
+  /** `prefetch` is the number of unacknowledged messages that the broker allows for the message's source. */
   remove({ position, partition }: Delivered, prefetch: number): void {
     const source = this.#sourceOf(partition)
     if (source.held >= prefetch) source.expectMoreUntil = performance.now() + nextDeliveryMs
@@ -81,16 +73,12 @@ export class Deliveries {
     return delivered
   }
 
-  /** The oldest unacknowledged message. */
   get first(): Delivered | undefined {
     const [first] = this.#held
     return first
   }
 
-  /**
-   * Returns the messages at positions `first` to `last` that `take` has not yet handed to the consumer. Later calls of
-   * `take` skip these messages.
-   */
+  /** Returns the untaken messages at positions `first` to `last`. Later calls of `take` skip them. */
   withdraw(last: number, first = 0): Delivered[] {
     const withdrawn: Delivered[] = []
     for (const { untaken } of this.#sources.values()) {
@@ -103,18 +91,14 @@ export class Deliveries {
     return withdrawn
   }
 
-  /**
-   * Puts a message back among those that `take` can return, after `take` or `withdraw` removed it. Does nothing if the
-   * message has been acknowledged in the meantime.
-   */
+  /** Reverses `take` or `withdraw`. Does nothing if the message has been acknowledged in the meantime. */
   offerAgain(delivered: Delivered): void {
     if (this.get(delivered.position) !== undefined) this.#sourceOf(delivered.partition).untaken.push(delivered)
   }
 
   /**
-   * Returns the next messages. If none can be taken now, returns the number of milliseconds to wait before calling
-   * again. The message priorities take turns. If the priority whose turn it is has no message yet, but the broker is
-   * expected to deliver one, the other priorities must wait.
+   * If no message can be taken now, returns the milliseconds to wait. The priorities take turns. If the priority whose
+   * turn it is has no message yet, but the broker is expected to deliver one, the other priorities must wait.
    */
   take(messagesMax: number, bytesMax: number): Delivered[] | number {
     let waitMs = 0

@@ -9,10 +9,7 @@ import { probeQueue } from '../inspection/queue-probes.ts'
 import { LeaseToken, type BrokerContext } from './lease-token.ts'
 import { declareLease } from '../topology.ts'
 
-/**
- * How long to wait for a new lease queue (the RabbitMQ queue on which a lease is requested) to become ready, in
- * milliseconds. After this time the lease request fails, and the next request probes the queue again.
- */
+/** If a new queue is not ready within this time, the claim fails, and the next claim probes the queue again. */
 const readyTimeoutMs = 1_000
 
 export class LeaseQueues {
@@ -23,10 +20,7 @@ export class LeaseQueues {
     this.#host = host
   }
 
-  /**
-   * Requests a partition's lease through the RabbitMQ queue that represents this lease. Returns null if another
-   * consumer holds the lease, or if the queue is not ready yet.
-   */
+  /** Returns null if another consumer holds the lease, or if the queue is not ready yet. */
   async claim(queue: string): Promise<LeaseToken | null> {
     const { consuming, options } = this.#host
     if (!this.#ready.has(queue)) {
@@ -37,18 +31,18 @@ export class LeaseQueues {
     try {
       const { consumers } = await probeQueue(consuming, options, queue)
       if (consumers > 0) return null
-      // Do not request the lease if a broker alarm would block the request. Each request counts as a delivery of the message that
-      // stores the lease's state, and a policy may limit the number of deliveries.
+      // Do not claim if a broker alarm would block the claim. Each claim counts as a delivery of the lease's token, and
+      // a policy may limit the number of deliveries.
       if (this.#host.publisher.isBlocked) await this.checkClaimable()
       return await LeaseToken.claim(this.#host, queue)
     } catch (error) {
-      // The RabbitMQ queue through which the lease is acquired has been deleted. The next call recreates it.
+      // The queue has been deleted. The next call recreates it.
       if (HeadraceError.is(error) && error.code === 'topic-unknown') this.#ready.delete(queue)
       throw error
     }
   }
 
-  /** Throws 'engine-unavailable' during a broker alarm. No lease can be claimed then, because a claim requires publishing a message. */
+  /** Throws 'engine-unavailable' during a broker alarm, because a claim requires publishing a message. */
   async checkClaimable(): Promise<void> {
     const { publisher, options } = this.#host
     const alarm = await publisher.probeAlarm()
@@ -60,9 +54,9 @@ export class LeaseQueues {
   }
 
   /**
-   * Returns true if the queue confirms a test message, which proves that the queue is ready. A quorum queue that
-   * another process is creating becomes visible before it has a leader. On RabbitMQ 3.10, a client that consumes the
-   * queue at that moment loses its connection, and with it all of its leases.
+   * A queue that confirms a test message is ready. A quorum queue that another process is creating becomes visible
+   * before it has a leader. On RabbitMQ 3.10, a client that consumes the queue at that moment loses its connection, and
+   * with it all of its leases.
    */
   async #probeReady(queue: string): Promise<boolean> {
     const ready = { exchange: '', routingKey: queue, content: Buffer.alloc(0), properties: { messageId: 'ready' } }

@@ -47,32 +47,19 @@ interface LeaseRecord {
   readonly kind: 'claim' | 'lease'
   readonly nonce: string
   readonly epoch: number
-  /**
-   * The highest position that may have been assigned to a message of the partition. It is 0 if this record is only a
-   * request for the partition's lease (`kind` is 'claim').
-   */
+  /** The highest position that may have been assigned. It is 0 in a claim. */
   readonly reserved: number
   readonly isHeld: boolean
-  /** The numbers of attempts and crashes of each unfinished message, by message id. */
+  /** The attempts and crashes of each unfinished message, by id. */
   readonly tries: Readonly<Record<string, readonly [number, number]>>
 }
 
-/**
- * A process requests a partition's lease by publishing a *claim* message and receiving it back. The first limit is how
- * long to wait for that message after the broker has confirmed it, in milliseconds. The second is the maximum number of
- * claim messages to send.
- */
+/** How long to wait for a claim to come back after the broker has confirmed it. */
 const claimWaitMs = 200
 const claimsMax = 6
-/**
- * The number of message positions that a lease holder reserves each time that it stores its state (the lease record) in
- * the broker. This is more than the holder can deliver before it writes its next record.
- */
+/** The positions that each record reserves. This is more than the holder can deliver before it writes its next record. */
 const positionsBlock = 2 ** 30
-/**
- * The maximum age of the broker message that stores a lease's state. The message is then replaced. The age is limited
- * both by a fixed time in milliseconds and by a fraction of the broker's consumer timeout.
- */
+/** A record is replaced at this age, or at a fraction of the broker's consumer timeout if that is earlier. */
 const recordAgeMaxMs = 4 * 60_000
 const recordAgeShare = 1 / 4
 
@@ -92,7 +79,7 @@ export class LeaseToken {
   #reserved = 0
   #previousDied = false
   readonly #writes = new Coalescer(() => this.#write())
-  /** The unique id (nonce) of the message that currently stores this lease's state in the broker. */
+  /** Identifies the current lease record. */
   #currentNonce = ''
   #isReleased = false
   #stopRenewing = (): void => {}
@@ -107,7 +94,7 @@ export class LeaseToken {
     })
   }
 
-  /** Requests the lease. Returns null if another consumer holds it. */
+  /** Returns null if another consumer holds the lease. */
   static async claim(host: BrokerContext, queue: string): Promise<LeaseToken | null> {
     const token = new LeaseToken(host, queue, await openChannel(host.consuming, host.options))
     try {
@@ -139,7 +126,7 @@ export class LeaseToken {
     return this.#reserved
   }
 
-  /** Calls `listener` once when the lease that this token represents is lost, or immediately if it is already lost. */
+  /** Calls `listener` once, and immediately if the lease is already lost. */
   onLost(listener: () => void): void {
     this.#lifetime.onClose(listener)
   }
@@ -153,19 +140,15 @@ export class LeaseToken {
     return { attempts, crashes }
   }
 
-  /**
-   * Stores the attempt counts of messages, by message id, in the persisted state of the partition's lease. Resolves
-   * when they are persisted, so that the next holder of the lease will see them.
-   */
+  /** Resolves when the counts are in the lease record, so that the next holder will see them. */
   async recordAttempts(entries: readonly (readonly [id: string, tries: Tries])[]): Promise<void> {
     for (const [id, { attempts, crashes }] of entries) this.#attemptCounts.set(id, [attempts, crashes])
     if (!(await this.#writes.run())) throw new HeadraceError('lease-lost', 'The lease has ended.')
   }
 
   /**
-   * Resolves when the broker has proved that this process still holds the lease. The proof is normally a newly
-   * published message that records the lease's state. During a memory or disk alarm of the broker, it is a response on
-   * the AMQP channel that holds the lease.
+   * Resolves when the broker has proved that this process still holds the lease. The proof is normally a new lease
+   * record. During a memory or disk alarm, it is a response on the lease's channel.
    */
   async confirm(): Promise<void> {
     const { publisher, options } = this.#host
@@ -173,15 +156,11 @@ export class LeaseToken {
     await queueStateOf(this.#channel, options, this.#queue)
   }
 
-  /** Deletes the attempt counts of a message that is finished. */
   clearAttempts(id: string): void {
     this.#attemptCounts.delete(id)
   }
 
-  /**
-   * Releases the partition's lease, and records for the next holder that this holder did not crash. `last` is the last
-   * position that was assigned to a message. The next holder's positions start after it.
-   */
+  /** Records for the next holder that this holder did not crash. The next holder's positions start after `last`. */
   async release(last: number): Promise<void> {
     this.#stopRenewing()
     this.#reserved = last
@@ -190,10 +169,7 @@ export class LeaseToken {
     await this.close()
   }
 
-  /**
-   * Closes the AMQP channel that holds or requests the partition's lease, which makes the lease available to the next
-   * consumer that requests it.
-   */
+  /** Closes the channel, which makes the lease available to the next claim. */
   close(): Promise<void> {
     this.#lifetime.end()
     return closeChannel(this.#host.options, this.#channel)
@@ -202,16 +178,14 @@ export class LeaseToken {
   async #claim(): Promise<boolean> {
     const consuming = this.#channel.consume(this.#queue, (raw) => this.#onDelivery(raw))
     await brokerCall(this.#host.options, `consuming '${this.#queue}'`, consuming)
-    // Repeat the message that requests the lease. The current lease holder receives and discards such messages, so only a message
-    // that arrives after it has released the lease can succeed.
+    // Repeat the claim. The holder discards claims, so only a claim that arrives after its release can succeed.
     for (let claims = 1; !(await this.#send({ kind: 'claim', epoch: 0, reserved: 0, isHeld: false, tries: {} }, claimWaitMs)); claims++)
       if (this.#lifetime.isClosed || claims >= claimsMax) return false
     const records = [...this.#heldRecords].flatMap(({ record }) => (record?.kind === 'lease' ? record : []))
-    // Find the message that records the current lease by its epoch, not by order of arrival. A message that an earlier lease
-    // holder published can arrive after the messages of the next holder.
+    // Find the current record by its epoch. A record of an earlier holder can arrive after those of the next holder.
     const newest = Math.max(...records.map(({ epoch }) => epoch))
     const last = records.findLast(({ epoch }) => epoch === newest)
-    // Using the wall clock keeps the epoch increasing even if the RabbitMQ queue that stores the previous epoch has been deleted.
+    // The wall clock keeps the epoch increasing even if the lease's queue has been deleted.
     this.#epoch = Math.max((last?.epoch ?? 0) + 1, Date.now() * 1_000)
     this.#base = last?.reserved ?? 0
     this.#previousDied = last?.isHeld === true
@@ -225,19 +199,17 @@ export class LeaseToken {
   }
 
   /**
-   * Replaces the lease record (the message that stores the lease's state) before it gets too old. A broker that is low
-   * on memory accepts no new record. The lease is then kept, because the broker needs its consumers to drain the
-   * queues, and the replacement is retried at the next interval. The lease is lost if the broker confirms a new record
-   * but does not deliver it back to this lease holder.
+   * Replaces the record before it gets too old. A broker that is low on memory accepts no new record. The lease is then
+   * kept, because the broker needs its consumers to drain the queues, and the next interval retries. The lease is lost
+   * if the broker confirms a new record but does not deliver it back.
    */
   async #renew(): Promise<void> {
     if (!(await this.#reserve().catch(isRetryable))) this.#lifetime.end()
   }
 
   /**
-   * Requeues the lease records (unacknowledged messages that store the lease's state) that could not be replaced by
-   * newer records in time. The broker then redelivers them to this lease holder, which is the single active consumer.
-   * This restarts the broker's consumer timeout without publishing anything.
+   * Requeues the records that could not be replaced in time. The broker redelivers them to this holder, which is the
+   * single active consumer. This restarts the consumer timeout without publishing anything.
    */
   #requeueOldRecords(ageMaxMs: number): void {
     for (const held of this.#heldRecords) {
@@ -247,7 +219,7 @@ export class LeaseToken {
     }
   }
 
-  /** Reserves another block of position numbers for the partition's messages. Returns false if the lease is lost. */
+  /** Reserves another block of positions. Returns false if the lease is lost. */
   async #reserve(): Promise<boolean> {
     this.#reserved = Math.max(this.#reserved, this.#base) + positionsBlock
     if (!Number.isSafeInteger(this.#reserved))
@@ -255,10 +227,7 @@ export class LeaseToken {
     return this.#writes.run()
   }
 
-  /**
-   * Writes the current state of the lease. The state is stored as a message in a dedicated queue, and the new message
-   * replaces the previous one. Returns false if the lease is lost.
-   */
+  /** Replaces the lease record. Returns false if the lease is lost. */
   async #write(): Promise<boolean> {
     const attemptCounts = Object.fromEntries(this.#attemptCounts)
     const record = { kind: 'lease', epoch: this.#epoch, reserved: this.#reserved, isHeld: !this.#isReleased, tries: attemptCounts } as const
@@ -273,11 +242,7 @@ export class LeaseToken {
     return !this.#lifetime.isClosed
   }
 
-  /**
-   * Publishes a control message (`LeaseRecord`) to the RabbitMQ queue that implements the lease, and waits until the
-   * broker delivers it back to this consumer. Returns false if the message does not arrive in time, or if the lease is
-   * lost.
-   */
+  /** Waits until the broker delivers the record back. Returns false if it does not arrive in time, or the lease is lost. */
   async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number, nonce = newNonce()): Promise<boolean> {
     const record: LeaseRecord = { ...content, nonce }
     if (this.#lifetime.isClosed) return false

@@ -37,23 +37,18 @@ import type { Outgoing } from '../publishing/publisher.ts'
 import type { BrokerContext } from './lease-token.ts'
 import { messageFrom, partitionFor } from '../message-format.ts'
 
-/** How long a lease waits for the broker while it is being released, in milliseconds. */
+/** How long a lease waits for the broker while it is being released. */
 export const finishMsMax = 5_000
 /** How many times per consumer timeout the lease checks the age of its unacknowledged messages. */
 const ageChecksPerTimeout = 30
 
-/**
- * The AMQP consumer tag of the first subscription that a lease opens. A lease on an ordered partition uses this
- * subscription to read that partition. A lease on the messages without a key uses it to read the `again` queue, which
- * holds messages that were interrupted by crashes.
- */
+/** The tag of a lease's first consumer, which reads the ordered partition or, in a shared lease, the `again` queue. */
 export const firstTag = 'headrace'
 
-/** The part of a topic's interface that a lease uses. */
 export interface LeaseHost extends BrokerContext, Partitioning {
   readonly name: string
   isPausedLocally(group: string): boolean
-  /** Publishes messages. Rejects unless the broker confirms all of them. */
+  /** Rejects unless the broker confirms all messages. */
   sendConfirmed(messages: readonly Outgoing[]): Promise<void>
   addDeadLetter(lease: QueueLease, message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void>
   onLeaseEnded(lease: RabbitLease): void
@@ -69,11 +64,7 @@ export abstract class RabbitLease implements QueueLease {
   protected channel: Channel
   /** The position that was assigned to the most recently delivered message. */
   protected lastPosition: number
-  /**
-   * The number of acknowledgements that may not have reached the quorum queue yet. The broker passes about thirty
-   * acknowledgements to that queue immediately. It passes on the rest only after the first ones have been written to
-   * disk.
-   */
+  /** The acknowledgements that may not have reached the quorum queue yet (see `flushAcknowledgements`). */
   protected unflushedAcks = 0
   readonly #wakeup = new Wakeup()
   /**
@@ -101,12 +92,8 @@ export abstract class RabbitLease implements QueueLease {
 
   abstract record(records: readonly Tried[]): Promise<boolean>
   abstract putBack(message: QueueMessage, counts: Tries, delayMs: number): Promise<void>
-  /**
-   * Makes the broker redeliver the messages that this lease has held for a long time, so that no delivery reaches the
-   * broker's timeout for unacknowledged messages. `lifetime.settled()` waits for such a refresh if one is in progress.
-   */
+  /** Makes the broker redeliver the messages that have been held for long. `lifetime.settled()` waits for a refresh. */
   protected abstract refresh(): Promise<void>
-  /** Removes a message from `deliveries` when the message is acknowledged. */
   protected abstract remove(held: Delivered): void
   /** Runs when the lease is released, before its channel is closed. */
   protected abstract finish(): Promise<void>
@@ -115,12 +102,10 @@ export abstract class RabbitLease implements QueueLease {
     return this.lifetime.signal
   }
 
-  /** Returns the number of messages of a partition that are delivered and not yet acknowledged. */
   unacknowledgedCount(partition: number): number {
     return this.deliveries.all(partition).length
   }
 
-  /** Returns the first unacknowledged messages of a partition. */
   peek(partition: number, limit: number): QueueMessage[] {
     const held = this.deliveries.all(partition)
     return held.slice(0, limit).map((each) => this.toMessage(each))
@@ -178,21 +163,18 @@ export abstract class RabbitLease implements QueueLease {
     await this.acknowledge([message])
   }
 
-  /** Returns true if the lease is still held. A RabbitMQ lease needs no extension, because it lasts as long as its connection. */
+  /** A RabbitMQ lease needs no extension, because it lasts as long as its connection. */
   async extend(): Promise<boolean> {
     return !this.lifetime.isClosed
   }
 
-  /** Releases the lease. Repeated calls share a single release, because releasing twice would republish the unfinished messages twice. */
+  /** Repeated calls share one release, because releasing twice would republish the unfinished messages twice. */
   release(): Promise<void> {
     this.#releasing ??= this.#release()
     return this.#releasing
   }
 
-  /**
-   * Acknowledges all messages that the broker has delivered, including those that the consumer has not fetched with
-   * `take` yet. Returns how many messages were unacknowledged.
-   */
+  /** Acknowledges all delivered messages, including those that `take` has not returned yet. Returns their number. */
   async discardAll(): Promise<number> {
     const count = this.deliveries.all().length
     this.deliveries.withdraw(this.lastPosition)
@@ -200,7 +182,6 @@ export abstract class RabbitLease implements QueueLease {
     return count
   }
 
-  /** Wakes a waiting `take` call, so that it checks for messages again. */
   wake(): void {
     this.#wakeup.wake()
   }
@@ -209,10 +190,7 @@ export abstract class RabbitLease implements QueueLease {
     detach(this.#end(false))
   }
 
-  /**
-   * Raises the channel's prefetch count so that one call of `take` can return the given number of messages. Returns
-   * null if the count does not need to grow.
-   */
+  /** Raises the prefetch so that one `take` can return this many messages. Returns null if it does not need to grow. */
   protected growPrefetch(_messagesMax: number): Promise<void> | null {
     return null
   }
@@ -228,7 +206,6 @@ export abstract class RabbitLease implements QueueLease {
     })
   }
 
-  /** Starts the first AMQP consumer of this partition lease. */
   protected async begin(queue: string, partition: number | null, prefetch: number): Promise<this> {
     try {
       await this.consume(firstTag, queue, partition, prefetch)
@@ -241,7 +218,7 @@ export abstract class RabbitLease implements QueueLease {
     }
   }
 
-  /** Starts a consumer on a queue. If `partition` is null, the partition of each message is derived from the message's headers. */
+  /** If `partition` is null, the partition of each message is derived from its headers. */
   protected async consume(consumerTag: string, queue: string, partition: number | null, prefetch: number): Promise<void> {
     const { channel } = this
     const deliver = (raw: ConsumeMessage | null): void => {

@@ -26,31 +26,19 @@ import type { LeaseToken } from './lease-token.ts'
 import { partitionQueueName } from '../topology.ts'
 import { headerNumber, idOf, redrivenHeader, dedupeKeyOf } from '../message-format.ts'
 
-/**
- * The fraction of RabbitMQ's consumer timeout after which unacknowledged messages are requeued and fetched again. This
- * is done late, because a broker policy may limit how often a message is delivered.
- */
+/** The fraction of the consumer timeout at which a refetch starts. It is late, because a policy may limit deliveries. */
 const ageShareMax = 2 / 3
 
-/**
- * Returns the key under which a message's attempt counts are stored with the partition's lease. The key includes the
- * number of redrives, because the counts from before a redrive remain stored if the lease holder was killed.
- */
+/** The key includes the number of redrives, because earlier counts remain stored if the lease holder was killed. */
 const attemptsKey = (dedupeId: string, redriven = 0): string => (redriven === 0 ? dedupeId : `${dedupeId} ${redriven}`)
 const attemptsKeyOf = (message: QueueMessage): string => attemptsKey(dedupeKey(message.id, jobOf(message)), message.redriven)
 
 export class OrderedLease extends RabbitLease {
   readonly #token: LeaseToken
   readonly #queue: string
-  /**
-   * The refetch (receiving the unacknowledged messages again on a new channel) that is in progress, or null. This
-   * promise never rejects.
-   */
+  /** Never rejects. */
   #refetching: Promise<void> | null = null
-  /**
-   * The messages that were returned to the broker to avoid its consumer timeout (a refetch), and have not yet been
-   * redelivered. They are in reverse order, so the next expected message is last.
-   */
+  /** The messages that a refetch still expects, in reverse order. */
   #awaitingRedelivery: Delivered[] = []
   readonly #allRedelivered = new Wakeup()
 
@@ -61,10 +49,7 @@ export class OrderedLease extends RabbitLease {
     token.onLost(() => this.markLost())
   }
 
-  /**
-   * Opens a lease and starts consuming the partition. `token`, the request for exclusive access to the partition, must
-   * already be granted.
-   */
+  /** `token` must already be granted. */
   static async open(host: LeaseHost, leaseOptions: LeaseOptions, token: LeaseToken): Promise<OrderedLease> {
     const lease = new OrderedLease(host, leaseOptions, token, await openChannel(host.consuming, host.options))
     return lease.begin(lease.#queue, leaseOptions.partition, host.options.prefetch)
@@ -107,8 +92,7 @@ export class OrderedLease extends RabbitLease {
   protected override deliver(raw: ConsumeMessage, partition: number): void {
     const awaited = this.#awaitingRedelivery.pop()
     if (awaited !== undefined) return this.#onRedelivered(awaited, raw)
-    // The partition's lease reserves a range of message positions, which is so large that it should never run out. If it does,
-    // treat the lease as lost, so that no position is ever assigned twice.
+    // The reserved positions should never run out. If they do, give up the lease, so that no position is assigned twice.
     if (this.lastPosition >= this.#token.reserved) return this.markLost()
     super.deliver(raw, partition)
   }
@@ -151,8 +135,8 @@ export class OrderedLease extends RabbitLease {
     try {
       await this.#flushAcks()
     } catch {
-      // The switch to a new AMQP channel has failed before any message was requeued, so the next periodic check can retry it. Do
-      // not await the closing of the unused new channel, because acknowledgements are blocked until this method returns.
+      // No message was requeued yet, so the next periodic check can retry the refetch. Do not await the closing of the
+      // unused channel, because acknowledgements are blocked until this method returns.
       return detach(closeChannel(options, next))
     }
     lifetime.throwIfClosed()

@@ -21,11 +21,7 @@ export const requeueAfter = (held: Delivered, { attempts, crashes }: Tries, dela
   dueAt: delayMs > 0 ? Date.now() + delayMs : 0,
 })
 
-/**
- * Prepares to requeue a message whose handler has not started. The message is republished as a copy, which loses the
- * `redelivered` flag. So if that flag is set, the interrupted attempt is added to the message's attempt and crash
- * counts.
- */
+/** A copy loses the `redelivered` flag. So if that flag is set, the interrupted attempt is added to the counts. */
 export function requeueUnstarted(held: Delivered): Requeue {
   const count = (header: string): number => (headerNumber(held.raw, header) ?? 0) + (held.raw.fields.redelivered ? 1 : 0)
   return { held, attempts: count(attemptsHeader), crashes: count(crashesHeader), dueAt: 0 }

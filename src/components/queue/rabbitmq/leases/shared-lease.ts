@@ -32,8 +32,8 @@ import { dedupeKeyOf } from '../message-format.ts'
 /** The fraction of the consumer timeout for which a message may wait for its handler to start. */
 const waitShareMax = 1 / 6
 /**
- * The fraction of RabbitMQ's consumer timeout for which this consumer may hold a message that it could not republish (a
- * parked message). The fraction is large, because a broker policy may limit how often a message is requeued.
+ * The fraction of the consumer timeout for which a message may be parked. It is large, because a policy may limit how
+ * often a message is requeued.
  */
 const parkShareMax = 2 / 3
 
@@ -44,23 +44,14 @@ const parkShareMax = 2 / 3
 const immediateAcksMin = 30
 const ackFlushMs = 250
 
-/**
- * How long a lease that is being released waits for deliveries in flight, and the polling interval during that wait.
- * Both are in milliseconds.
- */
+/** How long a lease that is being released waits for deliveries in flight. */
 const fillWaitMsMax = 1_000
 const fillPollMs = 5
 
-/**
- * The maximum number of requeued messages that the lease remembers having requeued itself. On redelivery, a requeued
- * message counts as interrupted by a crash if it is not remembered, or if it goes to another consumer.
- */
+/** On redelivery, a requeued message counts as interrupted if it is no longer remembered, or goes to another consumer. */
 const requeuedMax = 20_000
 
-/**
- * True if a message that this consumer keeps for its next attempt cannot be handled again immediately. Either a crash
- * interrupted its last attempt, or its retry is not yet due.
- */
+/** True if a crash interrupted the last attempt, or if the retry is not yet due. */
 const staysParked = ({ held, dueAt }: Requeue): boolean => held.raw.fields.redelivered || dueAt > Date.now()
 
 export class SharedLease extends RabbitLease {
@@ -72,18 +63,12 @@ export class SharedLease extends RabbitLease {
   #tags: readonly string[] = []
   #firstPrefetch = 0
   #overdue = 0
-  /**
-   * The messages that this consumer keeps until their next attempt, because the broker is not accepting the copies that
-   * would requeue them. Each message maps to the function that cancels its retry timer, or to null if it has no timer.
-   */
+  /** Maps each parked message to the function that cancels its retry timer, or to null if it has no timer. */
   readonly #parked = new Map<Requeue, (() => void) | null>()
-  /** The retry state of the messages that this lease has requeued, by message id and job (one publication of that id). */
+  /** The retry state of the messages that this lease has requeued, by id and job. */
   readonly #requeued = new Map<string, Omit<Requeue, 'held'> & { readonly isInterrupted: boolean }>()
 
-  /**
-   * Opens a lease that at first consumes only the group's `again` queue, which holds messages that more than one crash
-   * has interrupted. The lease starts consuming the priority queues when `take` is first called.
-   */
+  /** At first, the lease consumes only the `again` queue (see `topology.ts`). The first `take` adds the priority queues. */
   static async open(host: LeaseHost, leaseOptions: LeaseOptions): Promise<SharedLease> {
     const channel = await openChannel(host.consuming, host.options)
     const epoch = Date.now() * 1_000
@@ -146,9 +131,8 @@ export class SharedLease extends RabbitLease {
   }
 
   /**
-   * Republishes the unfinished messages as new copies before the lease is released. If the broker redelivered them
-   * instead, they would count as interrupted by a consumer's crash. Messages that already count as interrupted are not
-   * copied, and the broker redelivers them.
+   * Republishes the unfinished messages, because a redelivery would count as a crash. Messages that already count as
+   * interrupted are not copied, and the broker redelivers them.
    */
   protected async finish(): Promise<void> {
     if ((await withTimeout(this.#stopConsuming(), finishMsMax)) === timedOut) return
@@ -167,9 +151,8 @@ export class SharedLease extends RabbitLease {
   }
 
   /**
-   * Requeues messages by publishing copies of them. If a queue refuses a copy that is not delayed, the copy goes to the
-   * consumer group's extra queue named `again`, which ordinary publishers cannot fill up. Messages that still cannot be
-   * requeued stay unacknowledged with this consumer.
+   * Requeues messages by publishing copies. If a queue refuses a copy that is not delayed, the copy goes to the `again`
+   * queue, which ordinary publishers cannot fill up. Messages that still cannot be requeued are parked.
    */
   async #sendBack(messages: readonly Requeue[]): Promise<void> {
     const { name } = this.host
@@ -193,8 +176,7 @@ export class SharedLease extends RabbitLease {
     const { name, publisher } = this.host
     // Skip the messages that the lease no longer holds. They were purged, or were requeued when the channel closed.
     const messages = candidates.filter(({ held }) => this.#holds(held))
-    // Do not republish messages while a broker alarm blocks publishing. The copies would arrive after the alarm ends, and would
-    // duplicate the original messages.
+    // Copies that an alarm blocks would arrive after the alarm ends, and would duplicate the original messages.
     if (messages.length === 0 || publisher.isBlocked) return messages
     const copies = messages.map((message) => requeueCopyOf(name, message, queueOf(message)))
     const confirmations = await publisher.send(copies)
@@ -216,8 +198,7 @@ export class SharedLease extends RabbitLease {
       message,
       isInterrupted ? null : this.lifetime.after(Math.max(0, dueAt - Date.now()), 'idle', () => this.#unpark(message)),
     )
-    // Wake a `take` call that is waiting for messages, so that it raises the prefetch count. This message stays unacknowledged
-    // until its retry, and so uses up part of that count.
+    // A parked message uses up part of the prefetch, so wake a waiting `take`, which raises the prefetch.
     if (staysParked(message)) this.wake()
   }
 
@@ -248,10 +229,7 @@ export class SharedLease extends RabbitLease {
     }
   }
 
-  /**
-   * Cancels all AMQP consumers that this lease has started. After the cancellation, the queues have received all
-   * earlier acknowledgements.
-   */
+  /** After the cancellation, the queues have received all earlier acknowledgements. */
   async #stopConsuming(): Promise<void> {
     const { options, name } = this.host
     await this.lifetime.settled()
@@ -277,7 +255,7 @@ export class SharedLease extends RabbitLease {
     }
   }
 
-  /** Changes the prefetch by replacing the consumers, because the prefetch of an existing consumer cannot be changed. */
+  /** Replaces the consumers, because the prefetch of an existing consumer cannot be changed. */
   async #setPrefetch(prefetch: number): Promise<void> {
     const { options, name } = this.host
     this.#prefetch = prefetch

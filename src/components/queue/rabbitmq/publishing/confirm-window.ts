@@ -25,50 +25,28 @@ export interface WindowBounds {
 }
 
 /**
- * The initial size of the confirm window (the limit on published but unconfirmed messages). A broker with a dedicated
- * disk needs this size to reach its full throughput. A window that is too large costs little, but a window that is too
- * small reduces throughput.
+ * A broker with a dedicated disk needs this size to reach its full throughput. A window that is too large costs little,
+ * but a window that is too small reduces throughput.
  */
 const startSize = 1_024
-/**
- * The minimum length of a trial, which measures the confirm rate at one size of the confirm window. It is given both in
- * milliseconds and in full windows of confirmed messages. A shorter trial would be inaccurate, because confirms arrive
- * in bursts.
- */
+/** A shorter trial would be inaccurate, because confirms arrive in bursts. */
 const trialMs = 80
 const trialWindows = 3
-/**
- * The maximum duration of a trial, which measures the broker's confirm rate for one window size, in milliseconds. The
- * trial ends after this time even if few messages were confirmed.
- */
 const trialMsMax = 1_000
-/**
- * After the limit on unconfirmed messages is doubled, the new limit is kept if the broker's confirm rate exceeds the
- * previous rate times `gain`. A halved limit is kept if the rate exceeds the previous rate times `loss`.
- */
+/** A doubled size is kept above the previous rate times `gain`, and a halved size above that rate times `loss`. */
 const gain = 1.05
 const loss = 0.99
-/**
- * The number of throughput measurements at a steady size of the confirm window (the limit on unconfirmed messages)
- * before a different size is tested.
- */
 const holdTrials = 20
 
 export class ConfirmWindow {
   readonly #bounds: WindowBounds
   #size: number
   #state: 'growing' | 'holding' | 'trying-half' = 'growing'
-  /**
-   * The size to which the limit on unconfirmed messages returns if another size proves no better, and the rate that was
-   * measured at that size, in confirms per millisecond. The rate is 0 before the first measurement.
-   */
+  /** The size to return to if another size proves no better, and its confirms per millisecond (0 before the first trial). */
   #baseline: { readonly size: number; readonly rate: number }
   #steadyTrials = 0
   #halfIsNext = true
-  /**
-   * The start time of the current trial, which measures the confirm rate at one window size. Null if no trial is
-   * running. A trial starts as soon as the window of unconfirmed messages is full.
-   */
+  /** Null if no trial is running. A trial starts as soon as the window is full. */
   #trialStartedAt: number | null = null
   #confirmed = 0
 
@@ -78,15 +56,11 @@ export class ConfirmWindow {
     this.#baseline = { size: this.#size, rate: 0 }
   }
 
-  /** The number of messages that may currently be published but unconfirmed. */
   get size(): number {
     return this.#size
   }
 
-  /**
-   * Records that the broker confirmed `count` messages. `full` is true if more messages are waiting to be published,
-   * which means that the limit on unconfirmed messages is the bottleneck.
-   */
+  /** `full` is true if more messages are waiting to be published, which means that the window is the bottleneck. */
   recordConfirms(count: number, full: boolean, now: number): void {
     if (this.#bounds.min === this.#bounds.max) return
     if (!full) {

@@ -12,7 +12,7 @@ import { queueStateOf, withChannel } from '../channel-calls.ts'
 import type { BrokerContext } from '../leases/lease-token.ts'
 import { partitionQueueName } from '../topology.ts'
 
-/** How long a queue depth that the broker reported stays valid, in milliseconds. */
+/** How long a depth that the broker reported stays valid. */
 const ageMaxMs = 1_000
 
 interface Depth {
@@ -34,10 +34,7 @@ export class DepthLimit {
     this.#groups = groups
   }
 
-  /**
-   * Returns how many of the requested messages fit into each partition, and adds that number to the partition's locally
-   * cached message count.
-   */
+  /** Returns how many of the requested messages fit into each partition, and adds them to the cached depth. */
   async reserve(requested: ReadonlyMap<number, number>, messagesMax: number): Promise<Map<number, number>> {
     const now = performance.now()
     const urgent = new Set<number>()

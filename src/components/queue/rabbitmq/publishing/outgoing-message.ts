@@ -4,7 +4,7 @@ import type { Outgoing } from './publisher.ts'
 import { exchangeName } from '../topology.ts'
 import { type Properties, propertiesOf } from '../message-format.ts'
 
-/** A message from an `append` call. It is encoded only when it is published, so a waiting message has no buffer yet. */
+/** The message is encoded only when it is published, so a waiting message has no buffer yet. */
 export class OutgoingMessage implements Outgoing {
   readonly exchange: string
   readonly #message: NewMessage

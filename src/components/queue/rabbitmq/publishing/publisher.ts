@@ -81,17 +81,11 @@ interface ConfirmFrame {
 const unroutableKey = 'headrace:'
 /** The approximate size of a message without its body, in bytes. */
 const overheadBytes = 300
-/**
- * The fraction of the confirm window (the limit on published but unconfirmed messages) that must be free before more
- * messages are published.
- */
+/** The fraction of the window that must be free before more messages are published. */
 const refillShare = 0.25
 const reopenBaseMs = 20
 const reopenMaxMs = 1_000
-/**
- * How long the publisher remembers the broker's maximum message size, in milliseconds. The value expires because the
- * broker can be reconfigured.
- */
+/** The broker's maximum message size is forgotten after this time, because the broker can be reconfigured. */
 const bytesMaxTtlMs = 10 * 60_000
 
 export class Publisher {
@@ -100,10 +94,7 @@ export class Publisher {
   readonly #window: ConfirmWindow
   readonly #lifetime = new Lifetime(queueClosed)
   #waiting = new Deque<SendItem>()
-  /**
-   * The messages that were published on the current channel, in order, starting with the first message that is neither
-   * confirmed nor refused. The broker numbers a channel's messages from 1.
-   */
+  /** The messages of the current channel, in order, from the first unsettled message. The broker numbers them from 1. */
   #sent = new Deque<SendItem>()
   #firstTag = 1
   #inFlight = 0
@@ -112,7 +103,7 @@ export class Publisher {
   #isOpening = false
   #failures = 0
   #republished = 0
-  /** The broker's maximum message size in bytes, as it was reported when the broker refused a larger message. */
+  /** The broker reports this limit when it refuses a larger message. */
   #bytesMax = Number.POSITIVE_INFINITY
   #bytesMaxUntil = 0
 
@@ -134,7 +125,6 @@ export class Publisher {
     return this.#inFlight
   }
 
-  /** The number of messages that may currently be in flight. */
   get window(): number {
     return this.#window.size
   }
@@ -143,7 +133,6 @@ export class Publisher {
     return this.#waiting.length
   }
 
-  /** The number of messages that were republished after a channel or connection was lost. */
   get republished(): number {
     return this.#republished
   }
@@ -221,7 +210,7 @@ export class Publisher {
     }
   }
 
-  /** Publishes one message. Returns false if the channel is closed. */
+  /** Returns false if the channel is closed. */
   #publish(channel: ConfirmChannel, item: SendItem): boolean {
     const { exchange, routingKey, content, properties } = item.message
     properties.persistent = true
@@ -238,8 +227,7 @@ export class Publisher {
         )
         return true
       }
-      // Handle the loss of the channel here, because its 'close' event may never be received. The channel can have closed
-      // immediately after it opened, before a listener was attached.
+      // The channel can have closed before a listener was attached, so its 'close' event may never be received.
       this.#waiting.unshift(item)
       this.#onChannelLost(channel, null)
       return false
@@ -250,7 +238,6 @@ export class Publisher {
     return true
   }
 
-  /** Handles the broker's ack or nack for one message, or for all messages up to the given delivery tag. */
   #settle(channel: ConfirmChannel, { deliveryTag, multiple }: ConfirmFrame, isAck: boolean): void {
     if (this.#channel !== channel) return
     const before = this.#inFlight
@@ -263,8 +250,8 @@ export class Publisher {
       this.#firstTag += 1
     }
     this.#window.recordConfirms(before - this.#inFlight, this.#waiting.length > 0, performance.now())
-    // Publisher confirms arrive one or two at a time. Wait until the number of unconfirmed messages is well below its limit (the
-    // window), because publishing in larger batches costs the operating system and the broker less.
+    // Confirms arrive one or two at a time. Wait until a good part of the window is free, because publishing in larger
+    // batches costs the operating system and the broker less.
     if (this.#inFlight <= this.#window.size * (1 - refillShare)) this.#pump()
   }
 
@@ -306,10 +293,7 @@ export class Publisher {
     this.#pump()
   }
 
-  /**
-   * Returns true if any message is waiting to be published. First drops the messages at the head of the waiting list
-   * whose publish calls have already ended, so that they use no capacity and cause no reconnection.
-   */
+  /** First drops the leading messages whose calls have ended, so that they use no capacity and cause no reconnection. */
   #hasWork(): boolean {
     for (let head = this.#waiting.peek(); head?.call.isDone === true; head = this.#waiting.peek()) this.#waiting.shift()
     return this.#waiting.length > 0
@@ -355,7 +339,6 @@ export class Publisher {
     this.#pump()
   }
 
-  /** Fails the calls whose messages caused the broker to close the channel. */
   #failOffendingCalls(cause: unknown): void {
     const { target } = this.#options
     const text = target.redact(errorMessage(cause))
@@ -383,7 +366,7 @@ export class Publisher {
     for (const item of this.#sent) if (!item.isSettled) yield item
   }
 
-  /** Clears the state of the in-flight messages. On the next channel, the broker numbers the messages from 1 again. */
+  /** On the next channel, the broker numbers the messages from 1 again. */
   #resetSent(): void {
     this.#sent = new Deque()
     this.#firstTag = 1

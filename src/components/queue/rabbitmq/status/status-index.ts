@@ -15,13 +15,10 @@ import { queuedIdentityOf, dedupeKey } from '../../reused-message-ids.ts'
 import { cancelledText, parseStatus } from '../../status/status-contract.ts'
 import { statusLogBytes } from '../topology.ts'
 
-/** Used in place of a consumer group's name in an entry of the message status index that applies to all groups. */
+/** Stands for a group's name in an entry that applies to all groups. */
 export const allGroups = '*'
 
-/**
- * One message in a note (a record of a queue operation in the status stream). `dueAt` is in milliseconds since 1970, or
- * 0 if the message is not delayed.
- */
+/** `dueAt` is in milliseconds since 1970, or 0 if the message is not delayed. */
 type NoteEntry = readonly [id: string, job: string, stay: string, dueAt: number]
 
 /** The start and end times of a purge, in milliseconds since 1970. */
@@ -31,9 +28,8 @@ interface Purge {
 }
 
 /**
- * The kind of change to a message, as recorded by an entry in the stream of message statuses. 'moved' means that the
- * message was rescheduled. If the same message id was published several times, 'queued' makes this publication the
- * newest one, and 'moved' does not.
+ * 'moved' means that the message was rescheduled. If the same id was published several times, 'queued' makes this
+ * publication the newest one, and 'moved' does not.
  */
 export type Change = 'queued' | 'moved' | 'cancelled'
 export type Note = { readonly change: Change; readonly messages: readonly NoteEntry[] } | Purge
@@ -46,26 +42,22 @@ export function toNoteEntry(message: NotedMessage): NoteEntry {
 }
 
 interface Entry {
-  /** A sequence number that reflects the entry's order in the topic's stream of message statuses. */
+  /** The entry's order in the stream. */
   readonly order: number
   readonly text: string
   readonly dueAt: number
 }
 
 /**
- * The kind of an entry in the status index determines the meaning of its text:
+ * The kind of an entry determines the meaning of its text:
  * - 'status': the status of the message.
- * - 'stay': the identifier of the message's current stay in the queue (from its publication or redrive until it
- *   leaves), or '' if the message was cancelled.
- * - 'job': the job (one publication of a reusable message id) that was most recently queued under the message id.
+ * - 'stay': the message's current stay, or '' if the message was cancelled.
+ * - 'job': the job that was most recently queued under the message id.
  * - 'reported': the job that most recently reported a status under the message id.
  */
 type Kind = 'status' | 'stay' | 'job' | 'reported'
 
-/**
- * The total size, in characters, of the entries that the status index drops at once when it is full. Entries are
- * dropped in bulk, because every iteration from the start of a Map has to skip the slots of the deleted entries.
- */
+/** A full index drops entries in bulk, because every iteration from the start of a Map skips the deleted entries' slots. */
 const droppedCharacters = statusLogBytes / 64
 
 export class StatusIndex {
@@ -101,8 +93,7 @@ export class StatusIndex {
     const status = report?.text ?? null
     const { state, death } = parseStatus(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
-    // A message can enter the queue several times, by being published or redriven. The `death` field of its status says after
-    // which of those entries the message became a dead letter. Consumers of version 0.2.0 do not write that field.
+    // `death` names the stay in which the message became a dead letter. Consumers of version 0.2.0 do not write it.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
     if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }

@@ -30,24 +30,13 @@ import { declareStatuses, statusStreamName, statusLogBytes } from '../topology.t
 import { headerText } from '../message-format.ts'
 
 const groupHeader = 'headrace:group'
-/**
- * The `message_id` of a note. A note is an entry in the RabbitMQ stream of message statuses, and records an operation
- * such as a publish or a purge. This id cannot collide with a real message id, because real ids contain no spaces.
- */
+/** This `message_id` cannot collide with a real id, because real ids contain no spaces. */
 const noteId = 'a note'
-/**
- * The prefix of the `message_id` of a sentinel entry. A process that reads the stream of message statuses appends a
- * sentinel to that stream. When it receives its own sentinel, it has read all earlier entries.
- */
 const markPrefix = 'mark '
-/**
- * The maximum number of messages that one note lists. A note is an entry in the stream of message statuses that records
- * a change by a publisher or an operator.
- */
 const noteMessagesMax = 200
 /** The number of stream entries that the broker sends in advance (the prefetch). */
 const readAhead = 1_000
-/** The minimum time for which this process keeps reading the stream of message statuses after the last status request, in milliseconds. */
+/** The minimum time for which the reader keeps running after the last status request. */
 const idleMs = 60_000
 
 export class StatusLog {
@@ -55,15 +44,11 @@ export class StatusLog {
   readonly #queue: string
   readonly #watchers = new Map<string, Set<() => void>>()
   /**
-   * The pending or finished declaration of the RabbitMQ stream. All appends wait for this one declaration. The broker
-   * would confirm a second, concurrent declaration before the stream exists, and would then close the connection that
-   * publishes to the stream.
+   * All appends wait for this one declaration of the stream. The broker would confirm a second, concurrent declaration
+   * before the stream exists, and would then close the connection that publishes to the stream.
    */
   #declared: Promise<void> | null = null
-  /**
-   * The in-memory index of message statuses. It is filled by a consumer of the RabbitMQ stream that stores the
-   * statuses, and is reset to null as soon as that consumer stops.
-   */
+  /** Reset to null as soon as the reader stops. */
   #index: Promise<StatusIndex> | null = null
   #wasUsed = false
   #hasWarned = false
@@ -89,18 +74,12 @@ export class StatusLog {
     }
   }
 
-  /**
-   * Records in the topic's stream of message statuses that tracked messages were appended. Like `noteChange` and
-   * `notePurge`, this method never rejects, because the operation that it records has already succeeded.
-   */
+  /** Like `noteChange` and `notePurge`, this method never rejects, because the operation has already succeeded. */
   noteAppend(messages: readonly NotedMessage[]): Promise<void> {
     return this.#warnOnFailure(this.#appendNotes(allGroups, notesOf('queued', messages)))
   }
 
-  /**
-   * Records in the stream of message statuses that an operator changed messages. Messages whose status is not tracked
-   * are left out. This process sees the change as soon as the call resolves.
-   */
+  /** Leaves out the messages that are not tracked. This process sees the change as soon as the call resolves. */
   async noteChange(group: string, change: Change, messages: readonly NotedMessage[]): Promise<void> {
     const notes = notesOf(change, messages)
     if (notes.length > 0) await this.#warnOnFailure(this.#appendNotes(group, notes).then(() => this.catchUp()))
@@ -115,21 +94,14 @@ export class StatusLog {
     return this.#warnOnFailure(note())
   }
 
-  /**
-   * Returns the in-memory index of message statuses, built from the status stream entries that have been read so far.
-   * Starts a stream reader if none is running.
-   */
+  /** Returns the index of the entries that have been read so far. Starts a reader if none is running. */
   read(): Promise<StatusIndex> {
     this.#wasUsed = true
     this.#index ??= this.#read()
     return this.#index
   }
 
-  /**
-   * Waits until this process has read all current entries of the stream of message statuses, or has stopped reading the
-   * stream. In the second case there is nothing to wait for, because reading later restarts from the beginning of the
-   * stream.
-   */
+  /** Without a reader there is nothing to wait for, because the next reader starts at the beginning of the stream. */
   catchUp(): Promise<void> {
     return this.#catchUps.run()
   }
@@ -145,13 +117,13 @@ export class StatusLog {
 
   async #appendNotes(group: string, notes: readonly Note[]): Promise<void> {
     const appendAll = (): Promise<unknown> => Promise.all(notes.map((note) => this.append(group, noteId, JSON.stringify(note))))
-    // If the RabbitMQ stream that stores the message statuses has been deleted, the second attempt to append recreates it.
+    // If the stream has been deleted, the second attempt recreates it.
     await appendAll().catch((error: unknown) =>
       HeadraceError.is(error) && error.code === 'topic-unknown' ? appendAll() : Promise.reject(error),
     )
   }
 
-  /** Waits for `work`, and emits a warning instead of throwing if it fails. Consecutive failures emit only one warning. */
+  /** Consecutive failures emit only one warning. */
   async #warnOnFailure(work: Promise<void>): Promise<void> {
     try {
       await work
@@ -165,8 +137,7 @@ export class StatusLog {
 
   async #catchUp(): Promise<void> {
     const { publisher, options } = this.#host
-    // To catch up with the stream of message statuses, this process appends an entry and waits until it reads that entry back. A
-    // RabbitMQ resource alarm blocks that append. But no other entry can be written either, so there is nothing to wait for.
+    // An alarm would block the mark. But no other entry can be written either, so there is nothing to wait for.
     if (this.#index === null || publisher.isBlocked) return
     const mark = markPrefix + randomUUID()
     const caughtUp = deferred<void>()
@@ -199,8 +170,8 @@ export class StatusLog {
   }
 
   /**
-   * Starts a stream reader, and resolves when it has read all entries that existed before the call. `timeoutMs` limits
-   * only the time without any delivery. The total time is limited by the size of the stream.
+   * Resolves when the new reader has read all entries that existed before the call. `timeoutMs` limits only the time
+   * without any delivery. The total time is limited by the size of the stream.
    */
   async #read(): Promise<StatusIndex> {
     const { consuming, options } = this.#host
@@ -219,22 +190,18 @@ export class StatusLog {
       channel.on('close', () => reader.end())
       reader.onClose(() => {
         detach(closeChannel(options, channel))
-        // Wake all callers that wait for a message's status to change. They query the status again, which starts a new reader of
-        // the status stream.
+        // The woken callers query their status again, which starts a new reader.
         this.#wake(this.#watchers.keys())
       })
       await this.#consume(channel, reader, (raw) => {
         if (raw.properties.messageId === mark) return caughtUp.resolve(true)
         bytes += String(raw.properties.messageId).length + raw.content.length
-        // This process has appended an end mark to the RabbitMQ stream of message statuses, and has caught up once it reads that
-        // mark back. If it has read more bytes than the stream can hold, the broker must already have dropped the mark, so stop
-        // waiting for it.
+        // After more bytes than the stream can hold, the broker must already have dropped the mark.
         if (bytes > 2 * statusLogBytes) caughtUp.resolve(true)
         try {
           this.#applyEntry(index, raw)
         } catch {
-          // Ignore an invalid entry that another program wrote to the status stream. Throwing here would close the channel every
-          // time that the stream is read.
+          // Ignore an invalid entry of another program. Throwing would close the channel every time that the stream is read.
         }
       })
       for (let before = bytes; (await withTimeout(caughtUp.promise, options.timeoutMs)) === timedOut; before = bytes)
@@ -264,8 +231,7 @@ export class StatusLog {
     await brokerCall(options, 'setting the prefetch', channel.prefetch(readAhead))
     const fromStart = { arguments: { 'x-stream-offset': 'first' } }
     let last: ConsumeMessage | null = null
-    // Acknowledge all deliveries from one turn of the event loop in a single call, because the broker handles individual
-    // acknowledgements slowly.
+    // Acknowledge once per turn of the event loop, because the broker handles individual acknowledgements slowly.
     const acknowledge = (): void => {
       try {
         if (last !== null) channel.ack(last, true)
