@@ -1,6 +1,5 @@
 /** The HTTP edge. It provides the routes as a Fastify plugin, and as a standalone server. */
-// The return type of `createServer` uses these Fastify types. They are re-exported so that a project without a Fastify dependency
-// can refer to them.
+// `createServer` returns these Fastify types, and a project without a Fastify dependency must be able to refer to them.
 export type { FastifyBaseLogger, FastifyInstance, FastifyTypeProviderDefault, RawServerDefault } from 'fastify'
 export { edgeTable, type EdgeLimits, type EdgeOptions, type LogLevel, type ServerOptions, serverTable } from './options.ts'
 export type { ConsoleOptions } from './console/options.ts'

@@ -4,6 +4,8 @@
  *
  * `edgeTable` has the options of the routes, which apply to both the plugin and the standalone server. `serverTable`
  * adds the options that apply only to the standalone server.
+ *
+ * A value that is passed in takes precedence over the environment variable, which takes precedence over the default.
  */
 import { checkNames, checkOrder, numberOption as number } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -135,10 +137,7 @@ export interface ResolvedServerOptions extends ServerLimits {
   readonly logLevel: LogLevel
 }
 
-/**
- * Resolves the limits of the routes. A value in `options` takes precedence over the environment variable, which takes
- * precedence over the default. Throws 'option-unknown' or 'option-invalid'.
- */
+/** Throws 'option-unknown' or 'option-invalid'. */
 export function resolveEdgeOptions(options: EdgeOptions, environment: Environment): EdgeLimits {
   checkNames('The plugin', renameOldOptionsWithWarning('of the plugin', options, oldEdgeOptions), Object.keys(edgeTable))
   const limits = resolveNumbers(edgeTable, options, environment)
@@ -152,18 +151,14 @@ function checkEdgeLimits(limits: EdgeLimits): void {
   checkOrder(limits, 'lineBytesMax', 'bulkInFlightBytesMax')
 }
 
-/**
- * Resolves the options of the standalone server. A value in `options` takes precedence over the environment variable,
- * which takes precedence over the default. Throws 'option-unknown' or 'option-invalid'.
- */
+/** Throws 'option-unknown' or 'option-invalid'. */
 export function resolveServerOptions(options: ServerOptions, environment: Environment): ResolvedServerOptions {
   const known = [...Object.keys(edgeTable), ...Object.keys(serverTable), 'host', 'logLevel']
   checkNames('The server', renameOldOptionsWithWarning('of the server', options, oldEdgeOptions), known)
   const limits = { ...resolveNumbers(edgeTable, options, environment), ...resolveNumbers(serverTable, options, environment) }
   checkEdgeLimits(limits)
   checkOrder(limits, 'headersTimeoutMs', 'requestTimeoutMs')
-  // A connection transfers no data while it waits for an outcome, or between two heartbeats. The socket timeout must be long
-  // enough not to close such a connection.
+  // The socket timeout must not close a connection that waits for an outcome or for the next heartbeat.
   checkOrder(limits, 'waitMsMax', 'socketTimeoutMs')
   checkOrder(limits, 'heartbeatMs', 'socketTimeoutMs')
   const host = options.host ?? (environment['HEADRACE_HOST'] || '127.0.0.1')

@@ -19,17 +19,13 @@ export interface ServedApp {
   readonly stopDeadline?: StopDeadline | undefined
   /** Resolves when the app has been loaded. From then on, a server that starts to listen has an app to serve. */
   load(): Promise<void>
-  /** Starts the app, and resolves when it accepts commands. */
   start(): Promise<void>
   stop(): Promise<void>
   /** Releases the server's resources after the server has closed. An app that was passed as an object keeps running. */
   release(): Promise<void>
   /** Reports the address at which the node listens. It may be called before `start`. */
   listens(...address: NodeAddress): void
-  /**
-   * Returns the last heartbeat in which the owner reported its work on batches, if the owner runs in a separate
-   * process. Returns null if there is no such heartbeat.
-   */
+  /** Returns the last heartbeat about batches of an owner in a separate process, or null if there is none. */
   ownerSign?(): { readonly ageMs: number; readonly waitsForDisk: boolean } | null
   /** Registers the function that collects this process's metrics, so that they are included in the node's metrics. */
   counts(collectMetrics: () => Promise<string>): void

@@ -24,8 +24,8 @@ const senderKey = Symbol('headrace.sender')
 type AuthenticatedRequest = CommandRequest & { [senderKey]: Sender | null }
 
 /**
- * Authenticates the request, and then calls `send`. Pass `knownSender` if the request has already been authenticated.
- * Errors are sent as the response, except that a synchronous error from outside Headrace is thrown.
+ * Skips the authentication for a `knownSender`. Sends errors as the response, but throws a synchronous error from
+ * outside Headrace.
  */
 export function authenticate(edge: Edge, request: NamedRequest, reply: Reply, send: Send, knownSender: Sender | null = null): void {
   try {
@@ -42,7 +42,6 @@ function refuse(reply: Reply, error: Error): void {
   paceRefusal(error, () => reply.send(error))
 }
 
-/** Adds a POST route that authenticates each request and then passes it to `send`. */
 export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {
   const handler = (request: CommandRequest, reply: FastifyReply): void =>
     authenticate(edge, request, reply, send, (request as AuthenticatedRequest)[senderKey])
@@ -62,8 +61,7 @@ export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge
       const request = rawRequest as AuthenticatedRequest
       edge.requests += 1
       mustDefer ??= isWrapped === true || hasLateHooks(request)
-      // If other code is already reading the request body, also defer authentication until the body has been read. Otherwise the
-      // body's data would be lost while this hook waits for the authentication.
+      // If other code is already reading the body, its data would be lost while this hook waits for the authentication.
       if (mustDefer || request.raw.readableFlowing === true) return done()
       const sender = identifySender(edge, request)
       if (!(sender instanceof Promise)) {
@@ -90,23 +88,19 @@ function recoverBufferedBody(raw: IncomingMessage): Readable | undefined {
   return Readable.from([(raw.read() as Buffer | null) ?? Buffer.alloc(0)], { objectMode: false })
 }
 
-/**
- * Authenticates the caller and checks that the command name is well-formed. Throws, or rejects with, 'command-unknown'
- * or an error from `IdentityCache`.
- */
+/** Throws, or rejects with, 'command-unknown' for a malformed name, or an error from `IdentityCache`. */
 function identifySender(edge: Edge, request: NamedRequest): Sender | Promise<Sender> {
   const { name } = request.params
   const sender = edge.identities.identify(request)
-  // Refuse only malformed command names here. Only the owner knows whether a command with a well-formed name exists, because the
-  // owner may run a newer version of the app.
+  // Only the owner knows whether a well-formed name exists, because it may run a newer version of the app.
   return isName(name)
     ? sender
     : Promise.resolve(sender).then(async (knownSender) => edge.checkCommand(name, knownSender).then(() => knownSender))
 }
 
 /**
- * Returns true if the route may have hooks that run after its own `preParsing` hook. Fastify exposes a route's hooks
- * only in its internal context. If that context is not found, the function assumes that such hooks exist.
+ * Late hooks run after the route's own `preParsing` hook. They are assumed to exist if Fastify's internal context is
+ * not found.
  */
 function hasLateHooks(request: FastifyRequest): boolean {
   const symbol = Object.getOwnPropertySymbols(request).find(({ description }) => description === 'fastify.context')

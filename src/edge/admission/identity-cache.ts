@@ -13,10 +13,9 @@ import type { IdentityRule, Sender } from '../../app/identify-caller.ts'
 import { digestOf } from '../../std/hash.ts'
 import type { Request } from '../routes/request-reply-types.ts'
 
-/** The maximum number of cached identities, including lookups in flight. The oldest entry is evicted first. */
+/** Includes lookups in flight. The oldest entry is evicted first. */
 const entriesMax = 20_000
 
-/** The identity of every caller if the app has no `identify`. */
 const anonymous: Sender = Object.freeze({ tenant: 'default', caller: '' })
 
 interface CacheEntry {
@@ -28,18 +27,17 @@ interface CacheEntry {
 export class IdentityCache {
   readonly #link: Link
   readonly #isOutOfProcess: boolean
-  /** The cached identities, keyed by a digest of the header values so that no token is stored. */
+  /** The key is a digest of the header values, so that no token is stored. */
   readonly #entries = new Map<string, CacheEntry>()
 
-  /** `isOutOfProcess` is true if the app runs in another process. */
   constructor(link: Link, isOutOfProcess: boolean) {
     this.#link = link
     this.#isOutOfProcess = isOutOfProcess
   }
 
   /**
-   * Returns the sender of a request. Returns a promise only if the app has to be called. Throws 'not-ready'. Rejects
-   * with 'caller-unknown', 'caller-refused', 'identify-failed' or 'overloaded'. `ageMsMax` limits the age of a cached identity.
+   * Returns a promise only if the app has to be called. Throws 'not-ready'. Rejects with 'caller-unknown',
+   * 'caller-refused', 'identify-failed' or 'overloaded'. `ageMsMax` limits the age of a cached identity.
    */
   identify(request: Request, ageMsMax = Number.POSITIVE_INFINITY): Sender | Promise<Sender> {
     const rule = this.#link.identity
@@ -52,7 +50,7 @@ export class IdentityCache {
     return this.#load(key, headers, rule)
   }
 
-  /** Requests an identity from the app and caches the promise, so that concurrent requests with the same headers share one lookup. */
+  /** Caches the promise, so that concurrent requests with the same headers share one lookup. */
   #load(key: string, headers: IncomingHttpHeaders, rule: IdentityRule): Promise<Sender> {
     const sender = this.#link.identify(pickHeaders(headers, rule))
     const entry: CacheEntry = { sender, loadedAt: performance.now() }

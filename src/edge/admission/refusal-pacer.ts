@@ -9,7 +9,6 @@
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** The codes of the refusals that a limit causes. */
 export const limitCodes: ReadonlySet<string> = new Set<ErrorCode>(['overloaded', 'rate-limited', 'queue-full', 'queue-slow', 'key-blocked'])
 
 const refusalsPerSecond = 500
@@ -34,10 +33,7 @@ export class RefusalPacer {
 /** All servers of a process share this object, because they share the thread that it protects. */
 const sharedPacer = new RefusalPacer()
 
-/**
- * Calls `send` now, or later during a flood. Returns true if the call was held back. A problem of the node itself is
- * never held back, so that the caller can turn to another node.
- */
+/** Returns true if `send` was held back. A problem of the node itself never is, so that the caller can turn to another node. */
 export function paceRefusal(error: unknown, send: () => void, pacer = sharedPacer): boolean {
   const isRefusal = HeadraceError.is(error) && (error.status < 500 || limitCodes.has(error.code)) && error.code !== 'wait-aborted'
   const delayMs = isRefusal ? pacer.delayMs(performance.now()) : 0

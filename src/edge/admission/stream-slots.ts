@@ -12,7 +12,6 @@
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** A long-running response: a bulk response or an event stream. */
 export interface Stream {
   /** Stops accepting input, and ends the stream gracefully. */
   drain(reason: HeadraceError): void
@@ -22,7 +21,7 @@ export interface Stream {
 export class StreamSlots {
   readonly #max: number
   readonly #fullMessage: string | undefined
-  /** The open bulk requests or event streams of each tenant, oldest first. */
+  /** Each list is ordered oldest first. */
   readonly #byTenant = new Map<string, Stream[]>()
   readonly #tenants = new Map<Stream, string>()
   readonly #draining = new Set<Stream>()
@@ -37,10 +36,7 @@ export class StreamSlots {
     return this.#tenants.size + this.#draining.size
   }
 
-  /**
-   * Acquires one of the limited slots for open streams, and calls `open` to create the tenant's stream. The stream must
-   * call `release` when it ends. Throws 'streams-full' if the tenant cannot get a slot.
-   */
+  /** The stream that `open` creates must call `release` when it ends. Throws 'streams-full' if the tenant cannot get a slot. */
   acquire<Opened extends Stream>(tenant: string, open: () => Opened): Opened {
     if (this.#tenants.size >= this.#max) this.#evictForFairShare(this.#byTenant.get(tenant)?.length ?? 0)
     const stream = open()
@@ -61,7 +57,6 @@ export class StreamSlots {
     if (tenantStreams.length === 0) this.#byTenant.delete(tenant)
   }
 
-  /** Ends all streams gracefully. */
   drain(reason: HeadraceError): void {
     for (const stream of [...this.#tenants.keys()]) stream.drain(reason)
   }

@@ -10,20 +10,16 @@ export const ndjsonMediaType = 'application/x-ndjson'
 interface BulkBodyReader {
   /** Called when more bytes are available, or when the body has ended or broken off. */
   wake(): void
-  /**
-   * True if the bulk request was stopped to make room for another tenant, because too many streams were open. The
-   * client did nothing wrong.
-   */
+  /** True if the request was stopped to make room for another tenant. The client did nothing wrong. */
   readonly isEvicted: boolean
 }
 
 export abstract class BulkBody {
-  /** Returns the next bytes of the body, or null if no bytes are available at the moment. */
+  /** Returns null if no bytes are available at the moment. */
   abstract read(): Buffer | null
   /** 'read' after all bytes have been read, or 'broken' if the client disconnected before that. */
   abstract readonly state: 'open' | 'read' | 'broken'
   open(_reader: BulkBodyReader, _reply: Reply): void {}
-  /** Called when the `BulkBodyReader` has stopped reading the request body. */
   close(): void {}
 }
 

@@ -5,10 +5,7 @@ import { checkId } from '../routes/headers.ts'
 
 const severalRemedy = 'Put each command on its own line, and end all lines in the same way.'
 
-/**
- * Parses and validates one line (command) of a bulk request. `depthMax` limits the nesting depth of the input. Throws
- * the errors of `parseBody`, or 'parameter-invalid', 'id-missing', 'id-invalid' or 'body-missing'.
- */
+/** Throws the errors of `parseBody`, or 'parameter-invalid', 'id-missing', 'id-invalid' or 'body-missing'. */
 export function readLine(text: Buffer, line: number, depthMax: number): { id: string; input: unknown; tenant?: unknown } {
   const value = parseBody(text, depthMax + 1, { name: 'The line', line, severalRemedy })
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {

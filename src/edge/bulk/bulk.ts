@@ -20,8 +20,8 @@
  * are open, it may also end one to make room for another tenant. The response then ends with a problem document for the
  * first line that was not accepted. No later line was accepted, and all earlier lines have their responses.
  *
- * If the client disconnects, the accepted lines are processed as if the client had not asked to wait for their
- * outcomes.
+ * If the client disconnects, the accepted lines are *abandoned*. They are processed as if the client had not asked to
+ * wait for their outcomes.
  */
 import { Readable } from 'node:stream'
 import type { Caller, Settled, Taken } from '../../link/contract.ts'
@@ -48,7 +48,6 @@ import { asHeadraceError, reportProblem } from '../routes/problem-document.ts'
 
 export interface BulkRequest {
   readonly command: string
-  /** The authenticated sender of the bulk request, which applies to the command on every line. */
   readonly sender: Sender
   readonly preference: Preference
 }
@@ -81,9 +80,8 @@ export async function startBulkResponse(edge: Edge, body: BulkBody, reply: Reply
 }
 
 /**
- * Throws 'overloaded' if too many lines (commands) of bulk requests from disconnected clients are pending. An abandoned
- * request immediately stops counting toward `bulkRequestsMax`, but its lines keep waiting while the owner has no
- * capacity. These lines have a separate limit, which equals the in-flight limit per request times `bulkRequestsMax`.
+ * Throws 'overloaded' if too many lines are abandoned. Their requests immediately stop counting toward
+ * `bulkRequestsMax`, but the lines keep waiting while the owner has no capacity, so they need a separate limit.
  */
 function checkAbandoned({ abandoned, limits: { bulkRequestsMax, bulkInFlightMax, bulkInFlightBytesMax } }: Edge): void {
   if (abandoned.lines < bulkRequestsMax * bulkInFlightMax && abandoned.bytes < bulkRequestsMax * bulkInFlightBytesMax) return
@@ -94,7 +92,7 @@ function checkAbandoned({ abandoned, limits: { bulkRequestsMax, bulkInFlightMax,
   )
 }
 
-/** A line of a bulk request that is in flight at the owner, or whose response is waiting for the responses of earlier lines. */
+/** A line that is in flight at the owner, or whose response is waiting for the responses of earlier lines. */
 class Line implements Caller {
   readonly number: number
   readonly id: string | undefined
@@ -103,15 +101,9 @@ class Line implements Caller {
   handle: Taken | undefined
   text: string | null = null
   bytes: number
-  /**
-   * The time at which the wait for the outcome of this line (command) of a bulk request expired, or null. After that
-   * time, the edge waits only for the owner to persist the command.
-   */
+  /** When the wait for the outcome expired, or null. After that, the edge waits only for the owner to persist the command. */
   expiredAt: number | null = null
-  /**
-   * True if the client disconnected before this line of its bulk request had a response. The line then counts in the
-   * edge's total of abandoned lines (`abandoned`).
-   */
+  /** True if the line counts in the edge's `abandoned`. */
   isAbandoned = false
 
   constructor(response: BulkResponse, number: number, id: string | undefined, bytes: number) {
@@ -161,7 +153,6 @@ class BulkResponse extends Readable {
   #inFlightBytes = 0
   #lineNumber = 0
   #receivedBytes = 0
-  /** True if no further lines of the bulk request are accepted. */
   #isInputStopped = false
   #isInputDone = false
   #wantsOutput = false
@@ -212,11 +203,7 @@ class BulkResponse extends Readable {
     callback(error)
   }
 
-  /**
-   * Stops waiting for the outcome of one line (command) of a bulk request, after the client has disconnected. The wait
-   * must be ended here, because the request's timer has stopped. Otherwise the owner would keep counting the line as a
-   * waiting caller.
-   */
+  /** The request's timer has stopped, so the wait must end here. Otherwise the owner would keep counting a waiting caller. */
   #abandon(line: Line): void {
     line.isAbandoned = true
     this.#countAbandoned(line, 1)
@@ -267,7 +254,7 @@ class BulkResponse extends Readable {
     }
   }
 
-  /** Returns the next chunk of the request body, or null if there are no more chunks to read. */
+  /** Returns null if there are no more chunks to read. */
   async #readChunk(): Promise<Buffer | null> {
     for (;;) {
       const chunk = this.#body.read()
@@ -325,8 +312,7 @@ class BulkResponse extends Readable {
         },
         line,
       )
-      // The client does not wait for outcomes. Ask the owner to persist the command immediately, so that the command does not
-      // have to stay in memory.
+      // The client does not wait for outcomes, so the owner can persist the command at once instead of keeping it in memory.
       if (this.#request.preference.waitMs === 0) this.#expire(line, line.submittedAt)
     } catch (error) {
       const refusal = this.#formatCheck instanceof FormatDetector ? this.#formatCheck.refusal(text, this.#lineNumber, isComplete) : null
@@ -335,10 +321,7 @@ class BulkResponse extends Readable {
     }
   }
 
-  /**
-   * Refuses the whole body. The rest of the body is still read and discarded, within the usual limits, because a client
-   * that is disconnected while it is sending may never read the error.
-   */
+  /** The rest is still read and discarded, within the usual limits, because a client that is cut off may never read the error. */
   #refuseBody(refusal: HeadraceError): void {
     this.#formatCheck = refusal
     if (this.#hasRefusedLine) this.#refuseLine(this.#lineNumber, undefined, refusal)
@@ -349,7 +332,6 @@ class BulkResponse extends Readable {
     line.handle?.keep()
   }
 
-  /** Queues an error response for a line that was not accepted. */
   #refuseLine(number: number, id: string | undefined, error: HeadraceError): void {
     const line = new Line(this, number, id, 0)
     this.#lines.push(line)
@@ -377,8 +359,8 @@ class BulkResponse extends Readable {
   }
 
   /**
-   * Writes the finished response lines after the current turn of the event loop, because the other lines of the same
-   * batch get their outcomes in this turn.
+   * Writes after the current turn of the event loop, because the other lines of the same batch get their outcomes in
+   * this turn.
    */
   #scheduleFlush(): void {
     if (this.#flushing) return

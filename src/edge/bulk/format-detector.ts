@@ -29,9 +29,8 @@ export class FormatDetector {
   }
 
   /**
-   * Inspects a line of an NDJSON file that has failed. Returns an error if the whole file must be refused because it
-   * has another format, or null if only this line fails. `isComplete` is false if `line` has only the first bytes of a
-   * line that is too long.
+   * Returns null if only this line fails. `isComplete` is false if `line` has only the first bytes of a line that is
+   * too long.
    */
   refusal(line: Buffer, number: number, isComplete = true): HeadraceError | null {
     const found = this.#detect(line, isComplete)
@@ -61,7 +60,7 @@ export class FormatDetector {
     // Append a line feed, so that a line that ends inside a string or a literal counts as invalid instead of incomplete.
     if (findJsonSyntaxError(`${text}\n`)?.kind !== 'unfinished') return null
     if (text === '{' || text.endsWith('[')) return prettyPrinted
-    // The line ends in the middle of a JSON value, so it is either truncated or continued on the next line. The next line shows which.
+    // The line ends inside a JSON value. The next line shows whether it is truncated or continued.
     this.#unfinished = text
     return null
   }

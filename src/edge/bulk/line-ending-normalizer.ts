@@ -16,10 +16,7 @@ const carriageReturn = 0x0d
 export class LineEndingNormalizer {
   #style: 'undecided' | 'lf' | 'cr' = 'undecided'
   #afterReturn = false
-  /**
-   * True if a second consecutive carriage return is held back until the next byte arrives. A program that writes CRLF
-   * in text mode produces CR CR LF, which is a single line ending.
-   */
+  /** A second CR is held back until the next byte, because a program that writes CRLF in text mode produces CR CR LF. */
   #hasPendingReturn = false
   #hasText = false
   #depth = 0
@@ -76,10 +73,7 @@ export class LineEndingNormalizer {
   }
 }
 
-/**
- * Returns true if the chunk starts with `{` and has a line feed before any carriage return. This is the common case, in
- * which the chunk does not have to be copied.
- */
+/** Detects the common case, in which the chunk does not have to be copied. */
 function beginsWithPlainLine(chunk: Buffer): boolean {
   const lineFeedAt = chunk[0] === 0x7b ? chunk.indexOf(lineFeed) : -1
   return lineFeedAt > 0 && !chunk.subarray(0, lineFeedAt).includes(carriageReturn)

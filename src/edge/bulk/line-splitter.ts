@@ -11,7 +11,7 @@ import { skipByteOrderMarks, Utf8Stream } from '../../std/json/encoding.ts'
 import { LineEndingNormalizer } from './line-ending-normalizer.ts'
 
 const lineFeed = 0x0a
-/** The number of bytes that are retained from the start of a line that is too long. They are enough to detect the file's format. */
+/** This much of a line that is too long is retained, which is enough to detect the file's format. */
 const headBytesMax = 64
 
 export class LineSplitter {
@@ -35,7 +35,7 @@ export class LineSplitter {
     this.#bytesMax = bytesMax
   }
 
-  /** Adds the next chunk of the stream. The previous chunk must be used up, which is the case when `next` has returned 'more'. */
+  /** The previous chunk must be used up, which is the case when `next` has returned 'more'. */
   feed(chunk: Buffer): void {
     this.#chunk = this.#lineEndings.feed(this.#utf8.feed(chunk))
     this.#offset = 0
@@ -71,8 +71,8 @@ export class LineSplitter {
   }
 
   /**
-   * Returns the current line without trailing whitespace and without leading byte order marks. Any line can start with
-   * a byte order mark if the stream consists of several concatenated files.
+   * Removes trailing whitespace and leading byte order marks. If files were concatenated, any line can start with such
+   * a mark.
    */
   text(): Buffer {
     const { bytes } = this

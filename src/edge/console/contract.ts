@@ -4,7 +4,6 @@
 export interface ConsoleApp {
   readonly name: string
   readonly version: string
-  /** The names of the commands that callers can send. */
   readonly commands: readonly string[]
   readonly queries: readonly string[]
   /** The request headers by which the app identifies its callers. */

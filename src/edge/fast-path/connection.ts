@@ -11,7 +11,8 @@
  *
  * If the connection has served a request before the handover, Node first reads a placeholder request that represents
  * the earlier requests. Node then knows that the connection is not new, and queues its own responses behind the
- * response that is in progress.
+ * response that is in progress. The *placeholder* is Node's response object for that request. It holds the position of
+ * the fast path's response in Node's queue, and nothing is written to it.
  *
  * Each state has the same timeout as in Node's HTTP server.
  */
@@ -19,51 +20,34 @@ import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { PlainRequest } from './request-parser.ts'
 
-/** The operations that a client connection needs from the fast path, which serves simple requests without Node's HTTP server. */
 export interface ConnectionHandler {
-  /** How long a connection may be inactive in each state, in milliseconds. */
   readonly inactivityMsMax: Readonly<Record<State, number>>
-  /**
-   * Parses a chunk of socket data as a request that is simple enough to bypass Node's HTTP server. Returns null if that
-   * server must handle the chunk.
-   */
+  /** Returns null if Node must handle the chunk. */
   parse(chunk: Buffer): PlainRequest | null
-  /** Responds to the request. Must eventually call the connection's `endResponse`, or destroy the socket. */
+  /** Must eventually call the connection's `endResponse`, or destroy the socket. */
   respond(request: PlainRequest, connection: FastPathConnection): void
   /** Closes a connection that timed out without ever sending a byte. */
   timeOutUnused(socket: Socket): void
-  /**
-   * Passes the chunk and all later data of the connection to Node's HTTP server. `needsPlaceholder` is true if the fast
-   * path, which bypasses that server, has already accepted a request on this connection. Node then first reads a dummy
-   * request, whose response object stands for the fast path's response in Node's queue of responses. That object is
-   * passed to the connection's `setPlaceholder`.
-   */
+  /** Passes the chunk and all later data to Node. If `needsPlaceholder` is true, must call the connection's `setPlaceholder`. */
   handOverToNode(connection: FastPathConnection, chunk: Buffer, needsPlaceholder: boolean): void
 }
 
 type State = 'new' | 'busy' | 'resting'
 
 const ignore = (): void => {}
-/**
- * Finishes a placeholder in the response queue of Node's HTTP server. The placeholder stands for a response that
- * Headrace writes itself, bypassing that server, so nothing is written to the placeholder. Its 'finish' event makes
- * Node proceed to the next queued response.
- */
+/** The 'finish' event makes Node proceed to the next queued response. */
 const finish = (placeholder: ServerResponse): void => void placeholder.emit('finish')
 
 export class FastPathConnection {
   readonly socket: Socket
   readonly #handler: ConnectionHandler
   #state: State = 'new'
-  /**
-   * A placeholder in the response queue of Node's HTTP server. It stands for a response that Headrace's own HTTP
-   * handling (the fast path) had not finished when it handed the connection over to that server.
-   */
+  /** Stands for the response that was unfinished at the handover. */
   #placeholder: ServerResponse | null = null
   /**
-   * How long the connection had already been inactive when its inactivity timer was last set, in milliseconds. Normally
-   * this is 0, and the timer is set to the shortest timeout of any connection state. If the timer fires and the current
-   * state allows more time, this value grows and the timer is set again.
+   * How long the connection had already been inactive when its timer was last set. Normally this is 0, and the timer
+   * has the shortest timeout of any state. If the timer fires and the current state allows more time, this value grows
+   * and the timer is set again.
    */
   #inactiveMs = 0
 
@@ -79,7 +63,7 @@ export class FastPathConnection {
     return this.#state === 'busy'
   }
 
-  /** Writes a part of the response. Returns false if the caller should wait for the socket's 'drain' event before writing more. */
+  /** Returns false if the caller should wait for the socket's 'drain' event before writing more. */
   write(text: string): boolean {
     if (this.#inactiveMs > 0) this.#resetTimeout()
     return this.socket.writable && this.socket.write(text)
@@ -90,16 +74,13 @@ export class FastPathConnection {
     return this.socket.setTimeout(0)
   }
 
-  /** Called after the whole response has been written. */
   endResponse(closes: boolean): void {
     if (closes) {
       this.socket.destroySoon()
       return
     }
     this.#state = 'resting'
-    // This response was written directly to the socket, bypassing Node's HTTP server. A placeholder response may be holding its
-    // position in that server's response queue. Finish the placeholder as Node finishes its own responses: on the next tick, and
-    // only if the connection is still writable.
+    // Finish the placeholder as Node finishes its own responses: on the next tick, and only if the connection is still writable.
     if (this.#placeholder !== null && this.socket.writable) process.nextTick(finish, this.#placeholder)
   }
 
@@ -130,8 +111,8 @@ export class FastPathConnection {
   }
 
   /**
-   * All states of the connection share one inactivity timer, which any traffic on the socket postpones. With a separate
-   * timeout for each state, the timer would have to be set twice for every request.
+   * All states share one timer, which any traffic postpones. A timer for each state would have to be set twice for
+   * every request.
    */
   #resetTimeout(): void {
     this.#inactiveMs = 0

@@ -27,7 +27,7 @@ import { FastPathConnection, type ConnectionHandler } from './connection.ts'
 import { type PlainRequest, parsePlainRequest } from './request-parser.ts'
 import { FastPathReply } from './reply.ts'
 
-/** Node keeps an idle connection open this much longer than the keep-alive timeout that it announces, in milliseconds. */
+/** Node keeps an idle connection open this much longer than the keep-alive timeout that it announces. */
 const idleSlackMs = 1_000
 /** This request reaches no route, because Node does not route a request with an unknown `Expect` header. */
 const placeholderRequest = Buffer.from('GET / HTTP/1.1\r\nHost: fast-path\r\nExpect: stand-in\r\n\r\n')
@@ -41,10 +41,7 @@ export class FastPath implements ConnectionHandler {
   readonly #query: ReturnType<typeof getQuery>
   readonly #keepAliveHeaders: string
   readonly #connections = new Set<FastPathConnection>()
-  /**
-   * The connection that is being handed over to Node's HTTP server. It is set only while Node parses a dummy request,
-   * which stands in for the earlier requests of this connection. The last of those requests may still be in progress.
-   */
+  /** Set only while Node parses the placeholder request of this connection (see `connection.ts`). */
   #handingOver: FastPathConnection | null = null
 
   /** Takes over the incoming connections of `server`, which must not be listening yet. */
@@ -130,17 +127,16 @@ export class FastPath implements ConnectionHandler {
   #onExpectation(response: ServerResponse): void {
     const connection = this.#handingOver
     this.#handingOver = null
-    // If no connection is being handed over to Node's HTTP server, this `Expect` header comes from a real client, not from the
-    // placeholder request that Headrace sends during a handover. Respond with 417, as Node does when 'checkExpectation' has no
-    // listener.
+    // Outside a handover, this `Expect` header comes from a real client. Respond as Node does when 'checkExpectation'
+    // has no listener.
     if (connection === null) response.writeHead(417).end()
     else connection.setPlaceholder(response)
   }
 }
 
 /**
- * Detects tracing and monitoring agents, which must see every request. Such agents wrap the server's `emit`, or
- * subscribe to a diagnostics channel of Node or Fastify.
+ * Tracing agents must see every request. They wrap the server's `emit`, or subscribe to a diagnostics channel of Node
+ * or Fastify.
  */
 function isInstrumented(server: Server): boolean {
   return server.emit !== EventEmitter.prototype.emit || instrumentationChannels.some(hasSubscribers)

@@ -1,7 +1,4 @@
-/**
- * A reply on the fast path, which serves simple HTTP requests without Node's HTTP server. It writes the same bytes as
- * Fastify and Node would, joined into one string.
- */
+/** A reply on the fast path. It writes the same bytes as Fastify and Node would, joined into one string. */
 import { STATUS_CODES } from 'node:http'
 import type { Socket } from 'node:net'
 import { Readable } from 'node:stream'
@@ -92,7 +89,6 @@ export class FastPathReply implements Reply {
 
 let date = { second: 0, field: '' }
 
-/** Returns the `Date` header line. The line is cached, and rebuilt once per second. */
 function dateHeader(): string {
   const second = Math.floor(Date.now() / 1_000)
   if (second !== date.second) date = { second, field: `Date: ${new Date(second * 1_000).toUTCString()}\r\n` }

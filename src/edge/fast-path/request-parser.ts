@@ -10,7 +10,6 @@ import type { IncomingHttpHeaders } from 'node:http'
 export interface PlainRequest {
   readonly kind: 'command' | 'lines' | 'query'
   readonly url: string
-  /** The name of the command or query. */
   readonly name: string
   readonly headers: IncomingHttpHeaders
   readonly body: Buffer
@@ -34,10 +33,7 @@ const plainParameter = /^(\$?\w+)=([^=]*)$/
 const plainLength = /^[1-9]\d{0,8}$/
 const plainType = /^application\/(json|x-ndjson)(?:; ?charset=utf-8)?$/i
 
-/**
- * Parses a chunk of socket data. Returns null unless the chunk is exactly one plain request: a command, bulk request or
- * query that no two HTTP parsers could interpret differently.
- */
+/** Returns null unless the chunk is exactly one plain request. */
 export function parsePlainRequest(chunk: Buffer, { headerBytesMax, bodyBytesMax }: PlainLimits): PlainRequest | null {
   const bodyAt = chunk.indexOf(headEnd) + headEnd.length
   if (bodyAt < headEnd.length || bodyAt > headerBytesMax) return null

@@ -3,7 +3,6 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 
 export type QueryParameters = Readonly<Record<string, unknown>>
 
-/** The maximum number of entries in one response. */
 const listMax = 1_000
 
 export function pageOf(query: QueryParameters): { readonly after: number; readonly limit: number } {
@@ -19,7 +18,7 @@ export function parseWholeNumber(name: string, text: unknown, max: number): numb
   return value
 }
 
-/** Returns a text parameter, or undefined if the query lacks it. An empty value is refused, because it is usually an unset variable. */
+/** An empty value is refused, because it is usually an unset variable. */
 export function textOf(query: QueryParameters, name: string): string | undefined {
   const value = query[name]
   if (value === undefined || (typeof value === 'string' && value !== '')) return value

@@ -62,14 +62,14 @@ export interface AdminOptions extends GuardOptions {
   readonly callers?: Server | undefined
 }
 
-/** Registers the admin routes. Throws 'option-invalid' if the token is too short. */
+/** Throws 'option-invalid' if the token is too short. */
 export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, options) => {
   fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
   guardAdminRoutes(fastify, { token: options.token })
   addAdminRoutes(fastify, options)
 }
 
-/** Adds the admin routes to an encapsulated Fastify instance. The caller must have protected the instance. */
+/** `fastify` must be an encapsulated instance that the caller has protected. */
 export function addAdminRoutes(fastify: FastifyInstance, { link, edge, pluginPrefix, callers = fastify.server }: AdminOptions): void {
   fastify.setErrorHandler((error, _request, reply) =>
     sendProblem(reply, reportProblem(asHeadraceError(error), fastify.log, 'an admin request failed')),

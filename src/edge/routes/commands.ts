@@ -28,10 +28,7 @@ import { reportProblem, sendProblem } from './problem-document.ts'
 /** The error codes with which a healthy node refuses commands. They are not counted as command failures. */
 const expectedRefusalCodes: ReadonlySet<string> = new Set(['overloaded', 'queue-full', 'queue-slow', 'key-blocked', 'stopping'])
 
-/**
- * How often a waiting request checks whether its client is still connected, in milliseconds. An event listener would
- * add overhead to every request.
- */
+/** A waiting request polls whether its client is connected, because an event listener would add overhead to every request. */
 const connectedCheckMs = 250
 
 export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sender: Sender): void {
@@ -42,7 +39,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
   refuseNamedTenant(headers['headrace-tenant'], edge.link)
   const { body } = request
   if (body instanceof BulkBody) {
-    // Check the command before reading the lines of the bulk request. One error response is better than the same error for every line.
+    // For an unknown command, one error response is better than the same error for every line.
     edge
       .checkCommand(command, sender)
       .then(() => startBulkResponse(edge, body, reply, { command, sender, preference }))
@@ -86,9 +83,8 @@ class CommandResponder implements Caller {
   }
 
   /**
-   * Waits for the outcome, and periodically checks whether the client is still connected. `endsAt` is the deadline of
-   * the wait, on the monotonic clock. It is undefined until the first check, so that a short wait does not have to read
-   * the clock.
+   * `endsAt` is on the monotonic clock. It is undefined until the first check, so that a short wait does not have to
+   * read the clock.
    */
   #waitFor(handle: Taken, leftMs: number, endsAt?: number): void {
     this.#timer = setTimeout(

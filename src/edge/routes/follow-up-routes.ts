@@ -34,7 +34,6 @@ export interface FollowUpListDocument extends Omit<FollowUpList, 'followUps'> {
   readonly more: boolean
 }
 
-/** A request for one follow-up. */
 interface RefRequest {
   readonly Params: { readonly number?: string }
   readonly Querystring: QueryParameters

@@ -14,7 +14,7 @@ const quotedStringPattern = /^"((?:[^"\\]|\\["\\])*)"$/
 /** '.' and '..' are not valid ids over HTTP, because they cannot be used as a segment of a URL path. */
 const isId = (id: string): boolean => idPattern.test(id) && id !== '.' && id !== '..'
 
-/** Validates an id from any part of a request. Throws 'id-invalid'. */
+/** Throws 'id-invalid'. */
 export function checkId(id: string): string {
   if (!isId(id)) {
     throw new HeadraceError('id-invalid', `The Idempotency-Key ${describeInvalidId(id)}. Use 1 to 128 visible ASCII characters.`)
@@ -30,17 +30,14 @@ function describeInvalidId(id: string): string {
   return `has ${id[at] === ' ' ? 'a space' : 'a character that is not visible ASCII'} at position ${at + 1}`
 }
 
-/**
- * Returns the id from the Idempotency-Key header. Repeated headers with the same id count as one header. Throws
- * 'id-missing' or 'id-invalid'.
- */
+/** Repeated headers with the same id count as one header. Throws 'id-missing' or 'id-invalid'. */
 export function readIdempotencyKey(header: string | readonly string[] | undefined): string {
   if (header === undefined) throw new HeadraceError('id-missing')
   const joined = typeof header === 'string' ? header : header.join(', ')
   if (!joined.startsWith('"') && isId(joined)) return joined
   const id = unquoted(joined)
   if (id !== joined) return checkId(id)
-  // Some proxies join repeated headers with a comma and no space. That can be detected only if the Idempotency-Key values are quoted.
+  // Some proxies join repeated headers with a comma and no space. That can be detected only if the values are quoted.
   const fields = joined.split(joined.includes(', ') || !joined.startsWith('"') ? ', ' : /(?<="),(?=")/)
   const [first = ''] = fields
   const other = fields.find((field) => unquoted(field) !== unquoted(first))
@@ -59,7 +56,6 @@ function parseIdField(field: string): string {
   return checkId(id)
 }
 
-/** Returns the content of a quoted string. Any other value is returned unchanged. */
 function unquoted(field: string): string {
   const match = quotedStringPattern.exec(field)
   if (match === null) return field
@@ -68,16 +64,16 @@ function unquoted(field: string): string {
 }
 
 export interface Preference {
-  /** The maximum time to wait for the outcome, in milliseconds. With 0, the response is sent as soon as the command is durable. */
+  /** With 0, the response is sent as soon as the command is durable. */
   readonly waitMs: number
   /** The value for the `Preference-Applied` response header (RFC 7240), or undefined if the client stated no supported preference. */
   readonly applied: string | undefined
 }
 
 /**
- * Parses the `Prefer` header. As RFC 7240 requires, the first occurrence of a repeated preference wins, and
- * unrecognized preferences are ignored. With `respond-async` alone, the request does not wait for the outcome. With
- * both `respond-async` and `wait`, the request gets 202 when the wait time expires, as it does with `wait` alone.
+ * As RFC 7240 requires, the first occurrence of a repeated preference wins, and unrecognized preferences are ignored.
+ * With `respond-async` alone, the request does not wait for the outcome. With both `respond-async` and `wait`, the
+ * request gets 202 when the wait time expires, as it does with `wait` alone.
  */
 export function readPrefer(
   header: string | readonly string[] | undefined,

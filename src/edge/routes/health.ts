@@ -7,8 +7,8 @@ import type { Edge } from '../edge.ts'
 import { asHeadraceError, problemOf, sendProblem } from './problem-document.ts'
 
 /**
- * Reports the process as alive as long as its event loop runs, unless the app has failed and needs a restart. The check
- * queries neither the owner nor a database, so a slow disk never causes a restart.
+ * Fails only if the app has failed and needs a restart. Asks neither the owner nor a database, so a slow disk causes no
+ * restart.
  */
 export function getLivez(edge: Edge) {
   return (_request: FastifyRequest, reply: FastifyReply): void => {
@@ -24,15 +24,14 @@ export function getReadyz(edge: Edge) {
   return async (_request: FastifyRequest, reply: FastifyReply): Promise<unknown> => {
     reply.header('cache-control', 'no-store')
     const error = await whyNotReady(edge)
-    // Only this route reveals why the node is not ready, because the reason may name databases and files. Other routes only ask
-    // the client to retry later.
+    // Only this route reveals the reason, because it may name databases and files. Other routes only ask the client to retry.
     if (error !== null) return sendProblem(reply, { ...problemOf(error), detail: error.message })
     reply.header('content-type', jsonMediaType)
     return '{"status":"ready"}'
   }
 }
 
-/** Returns the reason why the node is not ready, or null if it is ready. Rethrows errors that do not describe the state of the app. */
+/** Returns null if the node is ready. Rethrows errors that do not describe the state of the app. */
 export async function whyNotReady(edge: Edge): Promise<HeadraceError | null> {
   if (edge.leaving) return new HeadraceError('stopping')
   try {

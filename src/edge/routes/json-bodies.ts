@@ -9,7 +9,7 @@ export function receiveJsonAsText(fastify: FastifyInstance, bodyLimit: number): 
   fastify.addContentTypeParser('application/json', { parseAs: 'string', bodyLimit }, (_request, body, done) => done(null, body))
 }
 
-/** Parses a body that `receiveJsonAsText` has read. Throws 'body-missing' if the request has no body. */
+/** Throws 'body-missing' if the request has no body. */
 export function parseJsonBody(body: string | undefined): unknown {
   if (body === undefined) throw new HeadraceError('body-missing')
   return parseJson(body, { name: 'The body' })

@@ -61,8 +61,7 @@ export function getOutcome(edge: Edge) {
     } catch (cause) {
       const error = asHeadraceError(cause)
       if (isProbe) return rejectPaced(error, probePacer)
-      // Report 'streams-full' as an HTTP error instead of inside the event stream, because clients rely on getting 429 when
-      // `eventStreamsMax` is exceeded.
+      // 'streams-full' stays an HTTP error, because clients rely on getting 429 when `eventStreamsMax` is exceeded.
       if (!asEvents || !error.retryable || error.code === 'streams-full') return rejectPaced(error)
       if (lastEventWasOutcome(headers['last-event-id'])) return reply.code(204).send()
       return retryEventBody(reply, reportProblem(error, edge.log, 'a request failed', { method: request.method, url: request.url }))

@@ -11,10 +11,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 
-/**
- * How long to wait for a fresh readiness result if an earlier result is available, in milliseconds. This is half of the
- * timeout of a Kubernetes probe.
- */
+/** How long to wait for a fresh result if an earlier result is available. This is half of the timeout of a Kubernetes probe. */
 const refreshMsMax = 500
 
 const unresponsiveMessage = 'The owner does not respond. It is waiting for a disk, running code that does not yield, or restarting.'
@@ -35,10 +32,7 @@ export class OwnerReadiness {
     this.#probe = isOutOfProcess ? new HealthProbe(this.#lifetime, () => this.#request().catch(() => undefined), unresponsiveMessage) : null
   }
 
-  /**
-   * Returns the owner's readiness. Concurrent calls share one request, and no call waits longer than the timeout.
-   * Rejects with 'not-ready'.
-   */
+  /** Concurrent calls share one request, and no call waits longer than the timeout. Rejects with 'not-ready'. */
   async check(): Promise<Readiness> {
     if (this.#isUnresponsive) throw new HeadraceError('not-ready', unresponsiveMessage)
     const result = await withTimeout(this.#request(), this.#last === null ? this.#timeoutMs : Math.min(this.#timeoutMs, refreshMsMax))

@@ -1,8 +1,8 @@
 /** The path prefix of the routes. In the user's own server, the prefix may contain parameters, such as '/:shop'. */
 
 /**
- * Returns the prefix as it appears in the request's URL, with its parameters filled in. `segments` is the number of
- * path segments that the route has after the prefix.
+ * Fills in the parameters from the request's URL. `segments` is the number of path segments that the route has after
+ * the prefix.
  */
 export function resolvePrefix(prefix: string, url: string, segments: number): string {
   if (!prefix.includes(':')) return prefix
@@ -15,10 +15,7 @@ export function resolvePrefix(prefix: string, url: string, segments: number): st
     .join('')
 }
 
-/**
- * Turns the parameters of the route prefix, such as '/:shop', into server variables of the OpenAPI document. Used when
- * the document is requested outside the prefix, where the parameter values are unknown.
- */
+/** Turns the parameters into OpenAPI server variables, for a request outside the prefix, where their values are unknown. */
 export function withServerVariables(document: string, prefix: string): string {
   const variables: Record<string, { readonly default: string }> = {}
   const url = prefix.replace(/::|:(\w+)(?:\(.*?\)(?=[/.-]|$))?/g, (_, name: string | undefined) => {

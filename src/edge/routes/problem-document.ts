@@ -59,7 +59,6 @@ const expectedServerErrorCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'outcome-unknown',
 ])
 
-/** Maps Fastify's error codes to Headrace's error codes. */
 const codesByFastifyCode: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_CTP_BODY_TOO_LARGE: 'body-too-large',
   FST_ERR_CTP_INVALID_MEDIA_TYPE: 'media-type-unsupported',
@@ -71,14 +70,13 @@ const codesByFastifyCode: Readonly<Record<string, ErrorCode>> = {
   FST_ERR_NOT_FOUND: 'route-unknown',
 }
 
-/** Returns a Headrace error unchanged, and converts a known Fastify error to a Headrace error. Returns undefined for any other error. */
+/** Returns undefined unless the error is a Headrace error or a known Fastify error. */
 export function knownError(error: unknown): HeadraceError | undefined {
   if (HeadraceError.is(error)) return error
   const code = codesByFastifyCode[textFieldOf(error, 'code')]
   return code === undefined ? undefined : new HeadraceError(code)
 }
 
-/** Converts any error to a Headrace error. An unknown error becomes 'internal', with the original error as its cause. */
 export function asHeadraceError(error: unknown): HeadraceError {
   return knownError(error) ?? new HeadraceError('internal', undefined, { cause: error })
 }
@@ -102,7 +100,7 @@ export function problemOf(error: HeadraceError): Problem {
   }
 }
 
-/** Rounds up to whole seconds, the unit of Retry-After. The minimum is 1, because 0 would cause a retry storm. */
+/** The minimum is 1, because 0 would cause a retry storm. */
 function retryAfterSeconds(ms: number | undefined): number {
   return Math.max(1, Math.ceil((ms ?? 1_000) / 1_000))
 }
@@ -132,10 +130,7 @@ export function sendProblem(reply: Reply, problem: Problem): Reply {
   return reply.code(problem.status).header('content-type', problemMediaType).send(JSON.stringify(problem))
 }
 
-/**
- * Closes the connection if the node is stopping, so that the client's next request can go to another node. HTTP/2 has
- * no `Connection` header.
- */
+/** Lets the client's next request go to another node. HTTP/2 has no `Connection` header. */
 export function closeWhenStopping(reply: Reply, { code }: Problem): void {
   if (code === 'stopping' && reply.request.raw.httpVersionMajor === 1) reply.header('connection', 'close')
 }

@@ -54,8 +54,7 @@ export function parseQueryInput(parameters: Parameters, depthMax: number): strin
     fields.set(name, value)
   }
   const text = jsonText(Object.fromEntries(fields))
-  // Also validate the query input that was assembled from the URL parameters. It is nested more deeply than the individual
-  // parameter values, and a field name may be a forbidden JSON key.
+  // The assembled input is nested more deeply than the parameter values, and a field name may be a forbidden JSON key.
   parseParameter('$json', text)
   return text
 }

@@ -21,7 +21,6 @@ export interface Request {
   readonly server?: { readonly log: FastifyBaseLogger }
 }
 
-/** A request whose path contains the name of a command or a query. */
 export interface NamedRequest extends Request {
   readonly params: { readonly name: string }
   readonly query: unknown
@@ -31,7 +30,7 @@ export interface NamedRequest extends Request {
 
 export interface Reply {
   readonly request: Request
-  /** Node's response object. Undefined on the fast path, where Node's HTTP server does not handle the connection. */
+  /** Undefined on the fast path. */
   readonly raw?: ServerResponse
   code(status: number): Reply
   /** Sets a response header. The name must be in lower case, and each header may be set only once. */

@@ -6,7 +6,7 @@ export const jsonMediaType = 'application/json; charset=utf-8'
 
 type PendingCommand = Omit<CommandAddress, 'tenant'>
 
-/** Returns the URL of a command's outcome. An id is unique only per tenant, command and routing value, so the URL has the last two. */
+/** An id is unique only per tenant, command and routing value, so the URL has the last two. */
 export function outcomePath(prefix: string, { command, id, routingValue }: PendingCommand): string {
   const query = routingValue === undefined ? '' : `?routingValue=${encodeURIComponent(routingValue)}`
   return `${prefix}/outcomes/${command}/${encodeURIComponent(id)}${query}`

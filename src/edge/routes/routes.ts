@@ -40,7 +40,7 @@ export interface RouteDependencies {
   readonly notFound: boolean
 }
 
-/** Registers all routes. `fastify` must be an encapsulated instance that serves no other routes. */
+/** `fastify` must be an encapsulated instance that serves no other routes. */
 export function registerRoutes(
   fastify: FastifyInstance,
   { served, limits, connectionLimit, bulkSockets, index, callersOnly, notFound }: RouteDependencies,
@@ -76,7 +76,6 @@ export function registerRoutes(
  */
 type OperatorRouteMode = 'beside callers' | 'apart too' | 'only apart'
 
-/** Registers the routes for health probes, metrics and the OpenAPI document. */
 export function registerOperatorRoutes(fastify: FastifyInstance, edge: Edge, mode: OperatorRouteMode): void {
   addGetRoute(fastify, '/livez', getLivez(edge))
   addGetRoute(fastify, '/readyz', getReadyz(edge))
@@ -89,10 +88,7 @@ function addGetRoute(fastify: FastifyInstance, url: string, handler: unknown, op
   refuseOtherMethods(fastify, url, ['GET', 'HEAD'])
 }
 
-/**
- * Responds to unknown paths with 404, in a scope without body parsers. Otherwise Fastify would read the body of such a
- * request, even from an unauthenticated client.
- */
+/** The 404 comes from a scope without body parsers. Otherwise Fastify would read the body, even of an unauthenticated client. */
 export function refuseUnknownRoutes(fastify: FastifyInstance): void {
   fastify.register(async (scope) => {
     scope.removeAllContentTypeParsers()
@@ -100,10 +96,7 @@ export function refuseUnknownRoutes(fastify: FastifyInstance): void {
   })
 }
 
-/**
- * Wraps a handler so that its requests are counted. Commands are counted during authentication instead. Requests from
- * operators and load balancers are not counted.
- */
+/** Commands are counted during authentication instead. Requests from operators and load balancers are not counted. */
 function withRequestCount(edge: Edge, handler: (request: never, reply: FastifyReply) => unknown) {
   return (request: never, reply: FastifyReply): unknown => {
     edge.requests += 1
@@ -144,7 +137,8 @@ function refuseEncoded({ headers }: FastifyRequest): void {
 }
 
 function handleKnownErrors(error: unknown, request: Request, reply: Reply): void {
-  // The client disconnected before the first byte of a streamed response. This is not a failure, and there is no client left to respond to.
+  // The client disconnected before the first byte of a streamed response. This is not a failure, and nobody is left to
+  // respond to.
   if (fieldOf(error, 'code') === 'ERR_STREAM_PREMATURE_CLOSE' && reply.raw?.req.socket.destroyed === true) return
   const known = knownError(error)
   // Rethrow errors from the hooks of the user's server, so that the user's error handler receives them.
@@ -153,10 +147,7 @@ function handleKnownErrors(error: unknown, request: Request, reply: Reply): void
   sendProblem(reply, reportProblem(known, log, 'a request failed', { method, url }, server?.log))
 }
 
-/**
- * The top-level error handler of a server that Headrace created. An unknown error is treated as a bug, unless it
- * carries a 4xx status for the client.
- */
+/** For a server that Headrace created. An unknown error is treated as a bug, unless it carries a 4xx status. */
 export function handleAllErrors(error: unknown, request: Request, reply: Reply | FastifyReply): void {
   const statusCode = fieldOf(error, 'statusCode')
   if (knownError(error) === undefined && typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
@@ -183,10 +174,7 @@ function pathOf(url: string): string {
   return query < 0 ? url : url.slice(0, query)
 }
 
-/**
- * Responds to unsupported methods with 405 and an `Allow` header, and to OPTIONS with 204. Both responses are sent
- * before the body is read.
- */
+/** The 405, or the 204 for OPTIONS, is sent before the body is read. */
 function refuseOtherMethods(fastify: FastifyInstance, url: string, allowed: readonly string[]): void {
   const allow = allowed.join(', ')
   fastify.route({

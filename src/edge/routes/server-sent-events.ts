@@ -29,7 +29,7 @@ export function lastEventWasOutcome(header: string | readonly string[] | undefin
   return header !== undefined && singleValue(header) === outcomeEventId
 }
 
-/** Starts an event stream. Throws 'streams-full' or 'stopping'. */
+/** Throws 'streams-full' or 'stopping'. */
 export function openOutcomeStream(edge: Edge, reply: FastifyReply, address: CommandAddress, outcome: OutcomeState): Readable {
   edge.refuseWhenDraining()
   const events = edge.eventStreams.acquire(address.tenant, () => new OutcomeEventStream(edge, address, outcome))
@@ -40,10 +40,7 @@ export function openOutcomeStream(edge: Edge, reply: FastifyReply, address: Comm
   return events
 }
 
-/**
- * Returns a complete event stream body that makes a browser reconnect later. This response does not count against the
- * limit of open streams.
- */
+/** Returns a complete body that makes a browser reconnect later. It does not count against the limit of open streams. */
 export function retryEventBody(reply: FastifyReply, problem: Problem): string {
   closeWhenStopping(reply.headers(streamHeaders), problem)
   return problemEvent(problem, (problem.retryAfter ?? retrySeconds) * 1_000)

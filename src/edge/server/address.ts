@@ -2,7 +2,7 @@
 import type { Server } from 'node:net'
 import { Server as TlsServer } from 'node:tls'
 
-/** Returns the server's URL, or null if the server is not listening on a TCP port. */
+/** Returns null if the server is not listening on a TCP port. */
 export function urlOf(server: Server): string | null {
   const bound = server.address()
   if (bound === null || typeof bound === 'string') return null
@@ -11,10 +11,7 @@ export function urlOf(server: Server): string | null {
   return `${server instanceof TlsServer ? 'https' : 'http'}://${host}:${port}`
 }
 
-/**
- * Calls `listener` each time the server starts listening on a TCP port, no matter which code started it. Also calls
- * `listener` immediately if the server is already listening.
- */
+/** Calls `listener` whenever any code makes the server listen on a TCP port, and immediately if it is already listening. */
 export function onListening(server: Server, listener: (url: string) => void): void {
   const notify = (): void => {
     const url = urlOf(server)

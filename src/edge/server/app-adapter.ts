@@ -14,7 +14,6 @@ import { packageRoot } from '../../process/package-info.ts'
 import type { ServedApp } from '../../process/served-app-contract.ts'
 import { describeApp } from '../../app/openapi/document.ts'
 
-/** An app object, the path of a file that exports an app, or an existing `ServedApp`. */
 export type Servable = App | string | ServedApp
 
 export function toServedApp(app: Servable, log: Logger): ServedApp {
@@ -25,8 +24,8 @@ export function toServedApp(app: Servable, log: Logger): ServedApp {
 }
 
 /**
- * Wraps an app object, and adds the operations that return the metrics and the OpenAPI document to its link. They are
- * added here because the owner itself cannot provide the metrics or the app's schemas.
+ * Adds the operations for the metrics and the OpenAPI document, because the owner cannot provide the metrics or the
+ * app's schemas.
  */
 function wrapAppObject(app: App, log: Logger): ServedApp {
   const { definition, link } = app

@@ -13,12 +13,11 @@ const codes: Readonly<Record<string, ErrorCode>> = {
   ERR_HTTP_REQUEST_TIMEOUT: 'request-timeout',
 }
 
-/** Returns the response that Node is currently sending on this socket. Node stores it in a private field of the socket. */
+/** Node stores the response that it is sending in a private field of the socket. */
 function currentResponseOf(socket: Socket): ServerResponse | null {
   return (socket as { _httpMessage?: ServerResponse | null })._httpMessage ?? null
 }
 
-/** Creates the handler for the 'clientError' event of an HTTP server. */
 export function clientErrorHandler(bulkSockets: WeakSet<Socket>): (error: Error & { code?: string }, socket: Socket) => void {
   /**
    * Connections that will be closed after their pending responses are sent. Node emits another 'clientError' for every

@@ -7,16 +7,12 @@ import type { Socket } from 'node:net'
 import { Server as TlsServer } from 'node:tls'
 import { Lifetime } from '../../std/async/lifetime.ts'
 
-/** How often idle connections are closed during shutdown, in milliseconds. */
 const sweepMs = 25
-/** How long a client may take to read a complete response during shutdown, in milliseconds. */
+/** How long a client may take to read a complete response during shutdown. */
 const unreadMsMax = 2_000
 
 export class Connections {
-  /**
-   * The fast path, which serves simple requests without Node's HTTP server. That server does not know the fast path's
-   * idle connections, so they must be closed separately.
-   */
+  /** Node's HTTP server does not know the fast path's idle connections, so they must be closed separately. */
   fastPath: { closeIdle(): void } | null = null
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
@@ -42,8 +38,8 @@ export class Connections {
   }
 
   /**
-   * Starts to close unused connections periodically. These are connections that become idle, which would otherwise stay
-   * open until their keep-alive timeout, and connections that never sent a byte, which Node does not count as idle.
+   * Closes idle connections, which would stay until their keep-alive timeout, and unused ones, which Node does not
+   * count as idle.
    */
   startSweeping(): void {
     this.#lifetime.every(sweepMs, 'busy', () => {
@@ -90,8 +86,7 @@ export function createIdleSweeper(server: Server, lifetime: Lifetime): () => voi
   })
   const sweep = (): void => {
     if (server.listening) return
-    // Node.js treats a connection as idle even if its response is still in the write buffer. It does not treat a connection as idle
-    // if the client never sent a byte.
+    // For Node.js, a connection is idle even if its response is still in the write buffer, but not if it never sent a byte.
     if ([...sockets].every(({ writableLength }) => writableLength === 0)) server.closeIdleConnections()
     for (const socket of sockets) if (socket.bytesRead === 0) socket.destroy()
   }
@@ -101,8 +96,7 @@ export function createIdleSweeper(server: Server, lifetime: Lifetime): () => voi
     if (!server.listening || isSweeping) return
     isSweeping = true
     lifetime.every(sweepMs, 'idle', sweep)
-    // Disable keep-alive during shutdown. Otherwise a client that sends its next request immediately would never be caught by the
-    // periodic check that closes idle connections.
+    // With keep-alive, the sweep would never catch a client that sends its next request immediately.
     server.prependListener('request', (_request, response) => {
       if (!server.listening) response.shouldKeepAlive = false
     })

@@ -4,7 +4,7 @@
  */
 import type { IncomingMessage } from 'node:http'
 
-/** How long incoming data is read and discarded before the socket is destroyed, in milliseconds. */
+/** How long incoming data is read and discarded before the socket is destroyed. */
 const lingerMsMax = 5_000
 
 export function lingeringClose(body: IncomingMessage): void {

@@ -7,11 +7,10 @@ export interface ListenOptions {
   readonly host: string
   /** The TCP port. 0 selects a free port. */
   readonly port: number
-  /** The text that precedes the address in the message that is logged when the server starts listening. */
   readonly text: string
 }
 
-/** Starts listening and resolves with the server's URL. Throws 'listen-failed'. */
+/** Resolves with the server's URL. Throws 'listen-failed'. */
 export async function listen(server: Pick<FastifyInstance, 'listen'>, { host, port, text }: ListenOptions): Promise<string> {
   try {
     return await server.listen({ host, port, backlog: listenBacklog, listenTextResolver: (address) => `${text} ${address}` })

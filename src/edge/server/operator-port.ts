@@ -29,9 +29,8 @@ export interface OperationsOptions {
   readonly exclusive?: boolean | undefined
 }
 
-/** The maximum time to receive a complete request from an operator, in milliseconds. */
 const requestMsMax = 10_000
-/** The maximum number of concurrent operator connections. They compete with client connections for file descriptors. */
+/** Operator connections compete with client connections for file descriptors. */
 const connectionsMax = 1_000
 
 export interface OperatorPort {
@@ -39,7 +38,7 @@ export interface OperatorPort {
   close(): Promise<void>
 }
 
-/** Validates the options of the operator port. Throws 'option-unknown' or 'option-invalid'. */
+/** Throws 'option-unknown' or 'option-invalid'. */
 export function checkOperationsOptions(options: OperationsOptions): void {
   checkNames('operations', options, ['port', 'host', 'token', 'exclusive'])
   checkInteger('port of operations', options.port, serverTable.port.min, serverTable.port.max)
@@ -55,7 +54,7 @@ interface OperatorPortContext {
   readonly headersTimeoutMs?: number
 }
 
-/** Starts the HTTP server for operators. Throws 'option-invalid' or 'listen-failed'. */
+/** Throws 'option-invalid' or 'listen-failed'. */
 export async function openOperatorPort(
   edge: Edge,
   { port, host = '127.0.0.1', token, exclusive = false }: OperationsOptions,

@@ -24,7 +24,6 @@ export function frameOf(text: string): Frame {
 export interface EventOutput {
   readonly isWritable: boolean
   write(frame: Frame, prefix?: Frame): void
-  /** Writes the last frame, and ends the response. */
   end(frame: Frame): void
 }
 

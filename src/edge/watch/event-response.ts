@@ -9,12 +9,12 @@ import type { Problem } from '../routes/problem-document.ts'
 import type { Connection, Reply } from '../routes/request-reply-types.ts'
 import { type EventOutput, type Frame, frameOf, openOutput } from './event-output.ts'
 
-/** The clients of a node that stops reconnect at a random time within these bounds, in milliseconds. */
+/** The clients of a node that stops reconnect at a random time within these bounds. */
 const retryMsMin = 500
 const retryMsMax = 5_000
-/** A stream is closed if its reader has not finished reading one event for this long, in milliseconds. */
+/** A stream is closed if its reader has not finished reading one event for this long. */
 const blockedMsMax = 120_000
-/** The time that a reader has for the last event, in milliseconds. */
+/** The time that a reader has for the last event. */
 const endMsMax = 1_000
 
 export const randomRetryMs = (): number => Math.round(retryMsMin + Math.random() * (retryMsMax - retryMsMin))
@@ -42,7 +42,7 @@ export abstract class EventResponse<Host extends ResponseHost> {
   readonly host: Host
   readonly #connection: Connection
   #output: EventOutput | null = null
-  /** For how long the reader has kept heartbeats from being sent, in milliseconds. */
+  /** For how long the reader has kept heartbeats from being sent. */
   #blockedMs = 0
   #heartbeatTimer: NodeJS.Timeout | undefined
 

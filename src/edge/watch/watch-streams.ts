@@ -83,7 +83,6 @@ export class WatchStreams implements StreamHost, SharedHost {
     this.subscriptions = new Subscriptions(served.link, () => served.limits, onLag)
   }
 
-  /** Identifies the caller, and reads the query and its input. */
   async messageOf(request: NamedRequest): Promise<QueryMessage> {
     const sender = await this.#identify(request)
     const input = parseQueryInput(request.query as Record<string, unknown>, this.#dependencies.served.limits.jsonDepthMax)
@@ -102,7 +101,7 @@ export class WatchStreams implements StreamHost, SharedHost {
     return this.messageOf({ ...request, url: `/queries/${target}`, params: { name }, query: parse(search) })
   }
 
-  /** Responds to the request. Never rejects. */
+  /** Never rejects. */
   async open(
     request: NamedRequest,
     reply: Reply,
