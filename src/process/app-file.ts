@@ -8,7 +8,7 @@ import { explainMissingModule } from './loader/missing-module.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage, fieldOf, isError, textFieldOf } from '../std/errors/thrown-values.ts'
 
-/** Returns the absolute path of a file. Throws 'file-missing' if the file does not exist. */
+/** Returns the absolute path. Throws 'file-missing'. */
 export function resolveExistingFile(file: string): string {
   const path = resolve(file)
   if (!existsSync(path)) throw new HeadraceError('file-missing', `There is no file ${path}.`)
@@ -23,10 +23,7 @@ export async function runProgram(path: string): Promise<void> {
   await importModule(path, { extensions: ['.ts', '.tsx', '.mts', '.cts', '.jsx'], interopDefault: true })
 }
 
-/**
- * Imports a file that contains only definitions. Throws 'file-missing', 'file-failed', or the Headrace error that a
- * definition in the file throws.
- */
+/** For a file with only definitions. Throws 'file-missing', 'file-failed', or the Headrace error that a definition throws. */
 export async function importFile(file: string): Promise<Readonly<Record<string, unknown>>> {
   const path = resolveExistingFile(file)
   try {
@@ -37,10 +34,7 @@ export async function importFile(file: string): Promise<Readonly<Record<string, 
   }
 }
 
-/**
- * Loads the app that a file exports, either as its default export or as `app`. Throws 'app-missing' if there is no app,
- * in addition to the errors of `importFile`.
- */
+/** The app is the file's default export, or its export `app`. Throws 'app-missing', or an error of `importFile`. */
 export async function loadApp(file: string): Promise<App> {
   const exported = await importFile(file)
   const app = appOf(exported)
@@ -52,7 +46,7 @@ export async function loadApp(file: string): Promise<App> {
   )
 }
 
-/** Returns the app among a module's exports, or null if the module exports no app. Throws 'app-invalid' if the module bundles Headrace. */
+/** Returns null if the module exports no app. Throws 'app-invalid' if the module bundles Headrace. */
 export function appOf(exported: Readonly<Record<string, unknown>>): App | null {
   // Node.js presents all exports of a CommonJS file as its default export. Compilers and bundlers produce such files.
   const commonJs = exported['default']
@@ -69,10 +63,7 @@ function isApp(value: unknown): value is App {
   return typeof value === 'object' && value !== null && (value as { kind?: unknown }).kind === 'headrace-app'
 }
 
-/**
- * Formats a load error as its message plus the first stack frames in the user's code. If a module is missing, gives the
- * remedy instead.
- */
+/** Returns the message and the first stack frames in the user's code, or the remedy if a module is missing. */
 function describeLoadError(error: unknown, path: string): string {
   const message = errorMessage(error)
   if (!isError(error)) return message

@@ -11,13 +11,12 @@ import { showCrashes } from './uncaught-errors.ts'
 import type { NodePaths, ReaderRole } from './paths.ts'
 
 export interface ParentChannel {
-  /** Reports that the app has been loaded, and which processes the app needs in addition to the owner. `name` renames this process in the log. */
+  /** `roles` are the processes that the app needs in addition to the owner. `name` renames this process in the log. */
   reportLoaded(roles: readonly ReaderRole[], name?: string): void
   /** Reports a fatal error to the parent, and then exits this process. */
   reportFailure(error: unknown): void
   /** Forwards the app's log events to the node's log. If `commands` is true, also logs a line for each command. */
   forwardLogs(app: string, commands?: boolean): void
-  /** Writes to the node's log. */
   readonly log: Logger
 }
 
@@ -36,22 +35,18 @@ const stackFramesMin = 30
 
 export interface RunningChild extends Listening {
   readonly stopDeadline?: StopDeadline
-  /** Stops the child. `failing` is true if the node is shutting down because of a fatal error. */
+  /** `failing` is true if the node is shutting down because of a fatal error. */
   stop(failing: boolean): Promise<void>
 }
 
-/**
- * Runs this process as a supervised child. Calls `start` on the parent's 'start' message, and stops the object that
- * `start` returned on the parent's 'stop' message.
- */
+/** Calls `start` on the parent's 'start' message, and stops the returned object on the parent's 'stop' message. */
 export function runAsChild<Config extends object>(start: (config: Config, parent: ParentChannel) => Promise<RunningChild>): void {
   showCrashes()
   Error.stackTraceLimit = Math.max(Error.stackTraceLimit, stackFramesMin)
   const { ppid } = process
-  // Ignore termination signals. Ctrl-C reaches all processes of the node, but only the parent decides when a child stops.
+  // Ctrl-C reaches all processes of the node, but only the parent decides when a child stops.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {})
-  // Ignore output errors. Ctrl-C also terminates a pipe such as `| tee`, and a handler that prints afterwards must not fail
-  // because of that.
+  // Ctrl-C also terminates a pipe such as `| tee`, and a handler that prints afterwards must not fail because of that.
   for (const stream of [process.stdout, process.stderr]) stream.on('error', () => {})
   // Node.js reports a message that cannot be sent as an error of the process. The parent is then gone, and 'disconnect' follows.
   process.on('error', () => {})
@@ -67,7 +62,7 @@ export function runAsChild<Config extends object>(start: (config: Config, parent
   let started: Promise<RunningChild> | undefined
   process.on('message', (message: ToChild<Config>) => {
     if (message.kind === 'start') {
-      // The parent may send the 'start' message twice. Ignore the duplicate.
+      // The parent may send the 'start' message twice.
       if (started !== undefined) return
       process.once('disconnect', () => {
         // A child that knows the node's folder was started by the node's first process, which can no longer delete that folder.
@@ -79,8 +74,8 @@ export function runAsChild<Config extends object>(start: (config: Config, parent
           process.exit(1)
         }
       })
-      // Before any app code runs, start the thread that kills this process when its parent has exited. Pass it the parent's pid,
-      // because the parent may already have exited when the thread starts.
+      // The guard starts before any app code runs. It gets the parent's pid, because the parent may have exited before
+      // the thread starts.
       new Worker(orphanGuard(ppid), { eval: true }).unref()
       started = start(message.config, parent)
       started.then(({ url, operationsUrl }) => sendToParent({ kind: 'ready', listening: { url, operationsUrl } }), reportFailure)
@@ -110,7 +105,7 @@ export function handleUnhandledRejections(app: string, attributeRejection: (erro
   })
 }
 
-/** Creates a logger that sends its entries to the parent process. A field that contains an error is sent as the error's message. */
+/** A field that contains an error is sent as the error's message. */
 function parentLog(sendToParent: (message: ToParent) => void, minLevel: string): Logger {
   const logAt =
     (level: 'debug' | 'info' | 'warn' | 'error') =>

@@ -24,9 +24,8 @@ import { packageRoot } from './package-info.ts'
 import type { ReaderRole } from './paths.ts'
 import { type Heartbeat, HeartbeatReader } from './heartbeat-file.ts'
 
-/** How often the child's heartbeats are checked, in milliseconds. */
 const pollMs = 50
-/** The grace period for a late heartbeat, in milliseconds. A busy machine may be slow to schedule the child process. */
+/** The grace period for a late heartbeat. A busy machine may be slow to schedule the child process. */
 const lateMsMax = 100
 /** The number of consecutive restarts that may fail after a successful start. These attempts take about 20 seconds. */
 const startAttemptsMax = 8
@@ -37,8 +36,8 @@ const startAttemptsMax = 8
 const shortRunsMax = 7
 const shortRunMs = 10_000
 /**
- * A restarted process must load the app within `loadMsMin` milliseconds, or within `loadTimeFactorMax` times the load
- * time of the first process, whichever is longer.
+ * A restarted process must load the app within `loadMsMin`, or `loadTimeFactorMax` times the first load time if that is
+ * longer.
  */
 const loadMsMin = 30_000
 const loadTimeFactorMax = 4
@@ -48,18 +47,15 @@ const pauseMaxMs = 5_000
 /** The signals that show that a process crashed by itself, by aborting or by performing an illegal operation. */
 const crashSignals: ReadonlySet<string> = new Set(['SIGABRT', 'SIGBUS', 'SIGFPE', 'SIGILL', 'SIGSEGV', 'SIGSYS', 'SIGTRAP'])
 
-/** Describes how a child process terminated. */
 export interface ExitInfo {
   /**
-   * True if an external signal killed the process. False if it exited or crashed by itself, or if the supervisor killed
-   * it because it hung.
+   * True if an external signal killed the process. False if it exited or crashed by itself, or was killed here because
+   * it hung.
    */
   readonly killed: boolean
-  /** The last heartbeat that the process wrote to each of its heartbeat files. */
   readonly heartbeats: readonly Heartbeat[]
 }
 
-/** The result of one execution of the child process, from its start to its exit. */
 interface ProcessRun {
   readonly ran: boolean
   /** The error that prevented the child from starting or forced it to exit, or null if there was none. */
@@ -90,36 +86,29 @@ export type ToChild<StartConfig> =
   | { readonly kind: 'stop'; readonly failing?: boolean }
 
 export interface ChildOptions<Config> {
-  /** The name of the child process in log messages. */
   readonly name: string
   /** Starts the child process, which must call `runAsChild`. */
   readonly fork: () => ChildProcess
   /**
-   * The paths of the child process's heartbeat files. Each file tracks one kind of work, and later kinds in this list
-   * can interrupt earlier kinds. So while a later kind of work runs, the timeouts of the earlier files are suspended.
+   * Each file tracks one kind of work, and later kinds can interrupt earlier kinds. So while a later kind of work runs,
+   * the timeouts of the earlier files are suspended.
    */
   readonly heartbeatFiles: readonly string[]
   /**
-   * True if the child loads the app's file, which could await a promise that never settles. Such a hang would go
-   * unnoticed during a restart, so restarts have a load timeout.
+   * True if the child loads the app's file, which could await a promise that never settles. Restarts then have a load
+   * timeout.
    */
   readonly loadsApp?: boolean
   readonly log: Logger
   /** The child gets a copy of this deadline when the node begins to stop. A child that has no work to finish needs none. */
   readonly stopDeadline?: StopDeadline
-  /**
-   * Returns the configuration to send to the child at startup. `lastExit` describes how the previous process
-   * terminated, and is null for the first start.
-   */
+  /** `lastExit` is null for the first start. */
   readonly launchConfig: (lastExit: ExitInfo | null) => Config
   /** Called when the child has failed permanently and will not be restarted. */
   readonly onFailure: (error: HeadraceError) => void
 }
 
-/**
- * The child processes to kill if this process exits abruptly. Killing them is safe, because every acknowledged write is
- * already on disk.
- */
+/** Killed if this process exits abruptly. That is safe, because every acknowledged write is already on disk. */
 const runningChildren = new Set<ChildProcess>()
 process.on('exit', () => {
   for (const child of runningChildren) child.kill('SIGKILL')
@@ -127,11 +116,11 @@ process.on('exit', () => {
 
 export class ChildSupervisor<ChildConfig> {
   /**
-   * Resolves when the first child process has loaded the app, with the roles of the processes that the app needs in
-   * addition to the owner. Rejects if the child cannot start.
+   * Resolves at the first load with the processes that the app needs in addition to the owner. Rejects if the child
+   * cannot start.
    */
   readonly loaded: Promise<readonly ReaderRole[]>
-  /** Resolves when the child is ready for the first time, with the URLs on which it listens, if any. Rejects if the child cannot start. */
+  /** Resolves when the child is ready for the first time. Rejects if the child cannot start. */
   readonly ready: Promise<Listening>
   readonly #options: ChildOptions<ChildConfig>
   readonly #heartbeatReaders: readonly HeartbeatReader[]
@@ -142,10 +131,7 @@ export class ChildSupervisor<ChildConfig> {
   #name: string
   #process: ChildProcess | null = null
   #killedByUs = false
-  /**
-   * How long the first child process took to load the app, in milliseconds. Null until the app is loaded, and until
-   * then the child has opened no database.
-   */
+  /** How long the first child took to load the app. While it is null, the child has opened no database. */
   #loadMs: number | null = null
 
   constructor(options: ChildOptions<ChildConfig>) {
@@ -169,10 +155,7 @@ export class ChildSupervisor<ChildConfig> {
     if (this.#process?.connected === true) this.#process.send(message)
   }
 
-  /**
-   * Asks the child to stop, and kills it after `ms` milliseconds. Kills it immediately if it is still loading the app
-   * for the first time.
-   */
+  /** Asks the child to stop, and kills it after `ms`, or immediately if it is still loading the app for the first time. */
   stop(ms: number, failing = false): Promise<void> {
     return this.#lifetime.close(async () => {
       // The child may have been restarted since the stop began.
@@ -259,7 +242,7 @@ export class ChildSupervisor<ChildConfig> {
     })
     const exited = new Promise<readonly [number | null, string | null]>((resolve) => {
       child.on('exit', (code, signal) => resolve([code, signal]))
-      // An error without a pid means that the process never started. Any other error comes from the IPC channel, and is followed by 'exit'.
+      // Without a pid, the process never started. Any other error comes from the IPC channel, and is followed by 'exit'.
       child.on('error', () => child.pid === undefined && resolve([1, null]))
     })
     runningChildren.add(child)
@@ -273,8 +256,8 @@ export class ChildSupervisor<ChildConfig> {
     }
     const name = this.#name
     const exitText = this.#killedByUs ? 'hung and was killed' : signal === null ? `exited with code ${code}` : `was terminated by ${signal}`
-    // A child process that wrote a heartbeat and reported no error counts as having started successfully. It may have crashed on
-    // a command that was waiting in home, which is no reason to stop restarting the process.
+    // A child that wrote a heartbeat and reported no error counts as having started successfully. It may have crashed
+    // on a command that was waiting in home, which is no reason to stop restarting the process.
     if (error === null && exit.heartbeats.some(({ sequence }) => sequence > 0)) ran = true
     if (!ran) error ??= new HeadraceError('app-failed', `The ${name} ${exitText} before it was ready.`)
     if (code === layoutChangeExitCode) log.info({}, `The number of partitions has changed, so the ${name} restarts.`)
@@ -292,8 +275,8 @@ export class ChildSupervisor<ChildConfig> {
     const watching = new Lifetime()
     watching.every(pollMs, 'busy', () => {
       const now = performance.now()
-      // Limit how much of the time between two polls counts towards the child process's heartbeat timeout. If this process was
-      // not scheduled for a while, the child may not have been scheduled either.
+      // Limit the time that counts between two polls. If this process was not scheduled for a while, the child may not
+      // have been either.
       let gapMsMax = 2 * pollMs
       for (const reader of this.#heartbeatReaders.toReversed()) {
         if (reader.isLate(now, lateMsMax, gapMsMax)) this.#kill()

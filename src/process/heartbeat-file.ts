@@ -13,7 +13,6 @@ import { createFile } from '../std/os/private-files.ts'
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 
 export const phases = {
-  /** The process is waiting for work. */
   idle: 0,
   /** The process is running app code, and must write its next heartbeat before the timeout expires. */
   busy: 1,
@@ -29,7 +28,7 @@ export type MessageRef = readonly [client: number, number: number]
 export interface Heartbeat {
   readonly sequence: number
   readonly phase: number
-  /** The time within which the process must write its next heartbeat, in milliseconds. 0 means no limit. */
+  /** The time within which the process must write its next heartbeat. 0 means no limit. */
   readonly ms: number
   readonly sent: readonly MessageRef[]
   readonly positions: readonly number[]
@@ -46,10 +45,7 @@ export class HeartbeatWriter {
     this.#file = openSync(path, 'r+')
   }
 
-  /**
-   * Writes a heartbeat that records the start of new work, and which commands the work involves: messages from edges
-   * (`sent`), and the positions of commands that are stored in home (`positions`).
-   */
+  /** Records the start of new work on the messages from edges in `sent`, and on the commands at `positions` in home. */
   begin(ms: number, sent: readonly MessageRef[], positions: readonly number[]): void {
     const size = headBytes + (sent.length + positions.length) * 8
     if (size > this.#bytes.length) this.#bytes = Buffer.alloc(size * 2)
@@ -66,10 +62,7 @@ export class HeartbeatWriter {
     this.#write(phases.busy, ms, size)
   }
 
-  /**
-   * Writes a heartbeat with a new phase and timeout. The heartbeat's list of the messages and command positions that
-   * the process is working on stays unchanged.
-   */
+  /** Writes a heartbeat that keeps the messages and positions of the previous heartbeat. */
   update(phase: number, ms = 0): void {
     this.#write(phase, ms, 12)
   }
@@ -83,10 +76,7 @@ export class HeartbeatWriter {
   }
 }
 
-/**
- * Returns the age of the last heartbeat in a file, and whether the process was waiting for the disk. Returns null
- * before the first heartbeat, and after the node has stopped.
- */
+/** Returns null before the first heartbeat, and after the node has stopped. */
 export function readLastHeartbeat(path: string): { readonly ageMs: number; readonly waitsForDisk: boolean } | null {
   let file: number | undefined
   try {
@@ -108,7 +98,6 @@ export class HeartbeatReader {
   readonly #head = Buffer.alloc(headBytes)
   #age = new HeartbeatAge<number>()
 
-  /** Creates the heartbeat file. */
   constructor(path: string) {
     this.#file = createFile(path)
     this.reset()
@@ -120,7 +109,7 @@ export class HeartbeatReader {
     this.#age = new HeartbeatAge()
   }
 
-  /** Returns true if the next heartbeat is overdue by more than `lateMsMax`. `now` and `gapMsMax` are passed to `HeartbeatAge.observe`. */
+  /** `now` and `gapMsMax` are passed to `HeartbeatAge.observe`. */
   isLate(now: number, lateMsMax: number, gapMsMax?: number): boolean {
     readSync(this.#file, this.#head, 0, headBytes, 0)
     const silentMs = this.#age.observe(this.#head.readUInt32LE(0), now, gapMsMax)

@@ -9,10 +9,7 @@ import { existsSync, openSync, readFileSync, writeSync } from 'node:fs'
 import type { LastBatchStore, KnownBatch } from '../home/cluster-contract.ts'
 import { writeFile } from '../std/os/private-files.ts'
 
-/**
- * Every write is padded to this size. So each write completely overwrites the previous one, and only the first write
- * needs to allocate space.
- */
+/** Every write is padded to this size, so that it overwrites the previous one, and only the first write allocates space. */
 const fileBytes = 64
 
 export class LastBatchFile implements LastBatchStore {
@@ -37,7 +34,7 @@ export class LastBatchFile implements LastBatchStore {
       this.#file ??= this.#open()
       writeSync(this.#file, `${server} ${batch} ${takenOn} ${at}`.padEnd(fileBytes), 0)
     } catch {
-      // Ignore the error. The file with the last batch number is written again after the next batch.
+      // The file is written again after the next batch.
     }
   }
 

@@ -11,7 +11,7 @@ import { loadApp } from './app-file.ts'
 
 export interface LaunchConfig {
   readonly file: string
-  /** The data directory. Default: the directory that the app configures. */
+  /** Default: the directory that the app configures. */
   readonly dataDir?: string
   /** The URL of a command queue to use instead of the queue that the app configures, or 'none' to use no queue. */
   readonly queue?: string
@@ -25,10 +25,7 @@ export interface LaunchedApp {
   readonly leaveQueue: boolean
 }
 
-/**
- * Loads the app and applies the launch configuration. Throws 'option-invalid' if the app's file sets one of the given
- * limits to a different value.
- */
+/** Throws 'option-invalid' if the app's file sets one of the given limits to a different value. */
 export async function loadConfiguredApp({ file, dataDir, queue, limits = {} }: LaunchConfig): Promise<LaunchedApp> {
   const { definition } = await loadApp(file)
   for (const [name, value] of Object.entries(limits)) {
@@ -48,10 +45,7 @@ export async function loadConfiguredApp({ file, dataDir, queue, limits = {} }: L
   }
 }
 
-/**
- * The number of messages to prefetch per queue partition. A node consumes all partitions, so it may hold this many
- * messages times the number of partitions.
- */
+/** A node consumes all partitions of the queue, so it may hold this many messages times the number of partitions. */
 const partitionPrefetch = 1_000
 
 async function queueFrom(url: string, dataDir: string): Promise<QueueEngine | LogEngine> {

@@ -30,20 +30,16 @@ import { makePaths, type NodePaths, type ReaderRole } from './paths.ts'
 import type { ReaderConfig } from './reader-main.ts'
 import { readLastHeartbeat } from './heartbeat-file.ts'
 
-/**
- * Limits on the calls that may wait for a reply in one edge. The owner enforces the app's lower limits, so these limits
- * matter only while no owner is connected.
- */
+/** The owner enforces the app's lower limits on waiting calls, so these limits matter only while no owner is connected. */
 const waitingMax = 1_000_000
 const waitingUnitsMax = 1024 ** 3
-/** The maximum time that the reader or the authenticator may take to stop, in milliseconds. */
+/** The maximum time that the reader or the authenticator may take to stop. */
 const readerStopMsMax = 250
 
 export interface NodeOptions extends LaunchConfig {
   readonly log: Logger
 }
 
-/** Creates the link from an edge to the owner process of the same node. */
 export function linkTo({ owner }: Pick<NodePaths, 'owner'>): EdgeLink {
   return new EdgeLink({ connect: () => connect(owner), unavailableMsMax, waitingMax, waitingUnitsMax })
 }
@@ -153,8 +149,7 @@ export class NodeProcesses implements ServedApp {
 
   listens(...address: NodeAddress): void {
     this.#address = address
-    // Tell the current owner process the address on which this node listens. A restarted owner receives the address in its launch
-    // configuration.
+    // A restarted owner receives the address in its launch configuration instead.
     this.#started.then(() => this.link.operations.reached(...address)).catch(() => undefined)
   }
 

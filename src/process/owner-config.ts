@@ -9,9 +9,8 @@ import type { NodePaths } from './paths.ts'
 export interface OwnerConfig extends LaunchConfig {
   readonly paths: NodePaths
   readonly nodeIdentity: NodeIdentity
-  /** The address on which the node listens, or null if the address is not known yet. */
+  /** Null if the node's address is not known yet. */
   readonly address: NodeAddress | null
-  /** True if a line is logged for each command. */
   readonly logCommands: boolean
   readonly previousOwner: (PreviousOwner & { readonly sent: PreviousMessageRefs }) | null
   /** Present in the process of a partition. `agent` is the socket of the node's agent. */

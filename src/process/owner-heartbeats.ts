@@ -5,7 +5,8 @@
  *
  * App code can also run outside any call from Headrace, such as after an `await` in a schema, or in a timer. So a
  * heartbeat deadline always applies, although it is long while the process is idle. After a crash, the next owner also
- * tracks the validation of resent messages across `await` (see `AsyncTracker`).
+ * tracks the validation of resent messages across `await` (see `AsyncTracker`). A *step* of a validation is the code
+ * after one `await`.
  */
 import { promiseHooks } from 'node:v8'
 import type { Definition } from '../app/definition.ts'
@@ -16,23 +17,15 @@ import type { PreviousCrash } from '../owner/failures/suspect-groups.ts'
 import type { ExitInfo } from './child-supervisor.ts'
 import { phases, type MessageRef, HeartbeatWriter } from './heartbeat-file.ts'
 
-/**
- * How long the event loop may be blocked in addition to the longest handler timeout, in milliseconds. A commit blocks
- * the event loop for as long as the disk needs.
- */
+/** Added to the longest handler timeout, because a commit blocks the event loop for as long as the disk needs. */
 const blockedMsMax = 60_000
-/**
- * Consecutive command validations write only one heartbeat for the process supervisor within this time, in
- * milliseconds. This is less than the supervisor's grace period for a late heartbeat.
- */
+/** Consecutive validations share one heartbeat within this time, which is less than the supervisor's grace period. */
 const heartbeatSharedMs = 20
 /**
- * After a crash, the owner also watches for hangs in each asynchronous step of an input validation (the code after each
- * `await`). A step may take as long as the longest handler timeout plus this margin, in milliseconds. The margin covers
- * the owner's own work that runs directly after the step.
+ * A tracked step may exceed the longest handler timeout by this margin, which covers the owner's own work directly
+ * after the step.
  */
 const stepSlackMs = 5_000
-/** The maximum number of messages that are remembered as having crashed an owner process. */
 const crashCausesMax = 1_000
 
 export interface PreviousMessageRefs {
@@ -46,10 +39,7 @@ export interface PreviousMessageRefs {
    * because the next owner may crash on another message before it has refused these messages.
    */
   readonly guilty: readonly MessageRef[]
-  /**
-   * True if the previous owner was not killed externally. In that case, the app's code for validating a command may
-   * have crashed that owner after an `await`.
-   */
+  /** True if the previous owner was not killed externally, so that a step of a validation may have crashed it. */
   readonly endedItself: boolean
 }
 
@@ -60,10 +50,9 @@ interface AsyncStepListener {
 }
 
 /**
- * Tracks input validations across `await`, so that an input can be identified even if its validation crashes the
- * process asynchronously. Tracking adds a small cost to every promise in the process, and two heartbeat writes to every
- * step of a validation. So it is enabled only after a crash, while the calls that may have caused the crash are being
- * resent.
+ * Tracks validations across `await`, so that an input is identified even if its validation crashes the process
+ * asynchronously. This adds a small cost to every promise in the process, and two heartbeats to every step. So it is
+ * enabled only after a crash, while the calls that may have caused the crash are being resent.
  */
 class AsyncTracker {
   /** The message whose validation is currently running. Any promise created during that time is attributed to this message. */
@@ -94,12 +83,9 @@ export class OwnerHeartbeats implements BatchObserver, ValidationTracker {
   readonly #validationHeartbeat: HeartbeatWriter
   readonly #validationMs: number
   readonly #blockedMs: number
-  /** The timeouts of the commands that are allowed more time than the default validation timeout (`#validationMs`), by command name. */
+  /** The timeouts that exceed `#validationMs`, by command name. */
   readonly #longerTimeouts = new Map<string, number>()
-  /**
-   * The time of the last heartbeat that told the supervisor process that messages are being validated, and the timeout
-   * that this heartbeat declared for the validation.
-   */
+  /** The time and the timeout of the last validation heartbeat. */
   #heartbeatAt = 0
   #heartbeatTimeoutMs = 0
   #asyncTracker: AsyncTracker | null = null
@@ -136,8 +122,8 @@ export class OwnerHeartbeats implements BatchObserver, ValidationTracker {
   }
 
   #startAsyncTracking(stepMs: number): void {
-    // The validation of a command can loop on `await` forever and starve the event loop. Stop the heartbeats in that case. Each
-    // heartbeat names the command being validated, so the last one then identifies the culprit.
+    // A validation can loop on `await` forever and starve the event loop. The heartbeats then stop, and the last one
+    // names the culprit.
     let isBlocked = false
     const shouldSendHeartbeat = (): boolean => !isBlocked || performance.now() - this.#lastTickAt <= stepMs
     this.#asyncTracker = new AsyncTracker({
@@ -155,15 +141,11 @@ export class OwnerHeartbeats implements BatchObserver, ValidationTracker {
     return this.#asyncTracker !== null
   }
 
-  /**
-   * Reports that the event loop is running. After the first call of this method or the first validation of a command,
-   * the supervisor kills the process if its event loop stays blocked.
-   */
+  /** From the first tick or validation on, the supervisor kills the process if its event loop stays blocked. */
   tick(): void {
     this.#lastTickAt = performance.now()
     this.#firstTickAt ??= this.#lastTickAt
-    // Stop tracking which message each asynchronous validation belongs to. That tracking only serves to find a message that
-    // crashed the previous owner, and by now all messages that the previous owner was processing have been resent.
+    // By now, all messages that the previous owner was processing have been resent.
     if (this.#lastTickAt - this.#firstTickAt > this.#blockedMs) {
       this.#asyncTracker?.stop()
       this.#asyncTracker = null
@@ -227,10 +209,7 @@ export class OwnerHeartbeats implements BatchObserver, ValidationTracker {
   }
 }
 
-/**
- * Builds the information that the next owner receives about the owner that just exited. `before` is the information
- * that the exited owner had received about its own predecessor.
- */
+/** `before` is what the owner that just exited had learned about its own predecessor. */
 export function previousOwnerOf(
   { killed, heartbeats: [batch, check] }: ExitInfo,
   before?: PreviousMessageRefs,

@@ -32,7 +32,6 @@ import type { ReaderRole } from './paths.ts'
 import { Performers } from './performers.ts'
 import { ReaderLink } from './reader-link.ts'
 
-/** The interval between the heartbeats that show that the event loop is running, in milliseconds. */
 const tickEveryMs = 1_000
 
 runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLogs, log }) => {
@@ -102,8 +101,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     owner.flush?.()
   })
   const exitIfFailed = async (code: unknown, message?: string): Promise<void> => {
-    // If the status request throws, the owner has not failed, so ignore the error. A failed owner always returns its status. Only
-    // in other states may the owner query home for the status, and home may be unavailable.
+    // An error means that the owner has not failed. A failed owner always returns its status, but in other states the
+    // owner may query home, which may be unavailable.
     const status = await owner.status().catch(() => null)
     if (status?.state !== 'failed') return
     server.flush()
@@ -112,8 +111,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   listen('headrace:notice', ({ level, message, details }) => {
     if (level === 'error') detach(exitIfFailed(details?.['code'], message))
   })
-  // Check once now whether the owner has failed. It may have failed before the listener above was registered, while it applied
-  // the commands that were waiting in home.
+  // The owner may have failed before the listener above was registered, while it applied the commands that were waiting in home.
   detach(exitIfFailed(undefined))
   const ticker = new Lifetime()
   ticker.every(tickEveryMs, 'idle', () => heartbeats.tick())
@@ -129,8 +127,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
 })
 
 /**
- * How long to wait for the owner process of a killed node to release the data directory, in milliseconds. That process
- * needs a moment to notice that its parent has exited (see `child-runtime.ts`).
+ * The owner process of a killed node needs a moment to notice that, and to release the data directory (see
+ * `child-runtime.ts`).
  */
 const takeoverMsMax = 1_000
 const takeoverPauseMs = 64

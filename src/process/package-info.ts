@@ -13,7 +13,7 @@ export const version = packageDocument.version
 /** True if a bundler has copied this copy of Headrace into a user's program. */
 export const isBundled = here === null
 
-/** Returns the package's folder. Throws 'app-invalid' in a user's bundle. */
+/** Throws 'app-invalid' in a user's bundle. */
 export function packageRoot(): string {
   for (let folder = codeFolder(); folder !== dirname(folder); folder = dirname(folder)) {
     const file = join(folder, 'package.json')
@@ -28,8 +28,8 @@ export function mainFile(): string {
 }
 
 /**
- * Maps import names such as 'headrace' and 'headrace/sqlite' to the files of the running installation. With this map,
- * an app imports the same module instances that the command line uses.
+ * Maps names such as 'headrace/sqlite' to the running installation, so that an app imports the same modules as the
+ * command line.
  */
 export function entryFiles(): Record<string, string> {
   const [code, extension] = [codeFolder(), codeExtension()]

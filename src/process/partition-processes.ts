@@ -22,7 +22,6 @@ import { previousOwnerOf } from './owner-heartbeats.ts'
 import type { OwnerConfig } from './owner-config.ts'
 import { makePaths } from './paths.ts'
 
-/** The time that a new process has to load the app, in milliseconds. */
 const loadMsMax = 60_000
 
 /** Loading the app keeps a core busy. Without this limit, a node with many partitions would have none ready for a long time. */
@@ -34,7 +33,7 @@ function localLink(path: string): LinkClient {
   return new LinkClient({ connect: () => connect(path), unavailableMsMax, waitingMax, waitingUnitsMax, expectsOwner: true })
 }
 
-/** Starts the process of a partition. `agent` is the configuration of this process. */
+/** `agent` is the configuration of this process. */
 export function startProcess(launch: PartitionLaunch, agent: OwnerConfig, agentLog: Logger, stopDeadline: StopDeadline): PartitionProcess {
   const paths = { ...makePaths(agent.paths.folder), readers: agent.paths.readers }
   const lifetime = new Lifetime(() => new HeadraceError('stopping'))

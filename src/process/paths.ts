@@ -20,15 +20,10 @@ export interface NodePaths {
   readonly owner: string
   /** The socket on which edges connect to the owner of a partition. Each partition's process has its own folder. */
   readonly partition: string
-  /**
-   * For the reader and for the authenticator: the socket on which the owner connects to that process, and the heartbeat
-   * file of that process.
-   */
+  /** The socket on which the owner connects to each of these processes, and the heartbeat file of that process. */
   readonly readers: Readonly<Record<ReaderRole, { readonly socket: string; readonly heartbeatFile: string }>>
-  /** The owner's two heartbeat files, for batches and for input validation (see `heartbeat-file.ts`). */
   readonly batchHeartbeatFile: string
   readonly validationHeartbeatFile: string
-  /** The file that stores the last batch that this node has seen (see `last-batch-file.ts`). */
   readonly lastBatch: string
 }
 

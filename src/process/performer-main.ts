@@ -15,7 +15,7 @@ import { handleUnhandledRejections, runAsChild } from './child-runtime.ts'
 import { type LaunchConfig, loadConfiguredApp } from './launch-config.ts'
 import { type FromPerformer, groupedSender, performerTickMs, type ToPerformer } from './performer-messages.ts'
 
-/** A timer that is this late shows that some code has blocked the event loop, in milliseconds. */
+/** A timer that is this late shows that some code has blocked the event loop. */
 const blockedMsMin = 100
 /** A timeout is the call's own fault unless the event loop was blocked for more than this share of it. */
 const blockedShareMax = 0.25

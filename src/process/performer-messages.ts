@@ -2,7 +2,6 @@
 import type { QueryMessage } from '../link/contract.ts'
 import type { PerformCall, PerformEnd } from '../link/perform-contract.ts'
 
-/** The interval between the heartbeats of a performer, in milliseconds. */
 export const performerTickMs = 250
 
 export type ToPerformer =

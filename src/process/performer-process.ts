@@ -15,9 +15,8 @@ import { forkBundled, type ToChild, type ToParent } from './child-supervisor.ts'
 import type { LaunchConfig } from './launch-config.ts'
 import { type FromPerformer, groupedSender, performerTickMs, type ToPerformer } from './performer-messages.ts'
 
-/** How long a performer may take to load the app, in milliseconds. */
 const loadMsMax = 60_000
-/** How long a call may overrun before it retires its process, in milliseconds. */
+/** How long a call may overrun before it retires its process. */
 const overrunMsMax = 10_000
 
 /** How a call has ended, or why its process has ended first. */
@@ -32,7 +31,7 @@ export interface PerformerOptions {
 export class PerformerProcess {
   /** Resolves with true when the process has loaded the app, or with false if it has ended first. */
   readonly ready: Promise<boolean>
-  /** How long the event loop of the process may be blocked before the process is killed, in milliseconds. */
+  /** How long the event loop of the process may be blocked before the process is killed. */
   blockedMsMax = loadMsMax
   isRetired = false
   readonly #options: PerformerOptions
@@ -75,12 +74,11 @@ export class PerformerProcess {
     return !this.hasEnded && !this.isRetired && !this.#isStopping
   }
 
-  /** True if no call has run in the process yet. */
   get isFresh(): boolean {
     return this.#lastCall === 0
   }
 
-  /** Runs a call. The process must be ready. Never rejects. */
+  /** The process must be ready. Never rejects. */
   call(call: PerformCall, host: PerformHost): Promise<CallResult> {
     if (this.hasEnded) return Promise.resolve({ end: null, exit: this.#exit })
     const result = deferred<CallResult>()

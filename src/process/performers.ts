@@ -21,14 +21,14 @@ import { publish } from '../std/diagnostics.ts'
 import type { LaunchConfig } from './launch-config.ts'
 import { type CallResult, PerformerProcess } from './performer-process.ts'
 
-/** How long the event loop of the shared process may be blocked, in milliseconds. */
+/** How long the event loop of the shared process may be blocked. */
 const sharedBlockedMsMax = 5_000
-/** A call that runs alone may block the event loop for its timeout and this much longer, in milliseconds. */
+/** A call that runs alone may block the event loop for its timeout and this much longer. */
 const aloneSlackMs = 1_000
-/** The bounds of the delay before a process that could not load the app is started again, in milliseconds. */
+/** The bounds of the delay before a process that could not load the app is started again. */
 const restartBaseMs = 200
 const restartMaxMs = 5_000
-/** How long the shared process outlives the last call, unless it is kept warm, in milliseconds. */
+/** How long the shared process outlives the last call, unless it is kept warm. */
 export const idleMsMax = 20_000
 
 /** The name of the process that all commands share. Any other process has the name of its command. */

@@ -13,21 +13,18 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 
-/**
- * The maximum number of queries that can wait for the reader, and their maximum total size in characters. The owner
- * applies its own limit, `queriesMax`, before a query gets here.
- */
+/** The owner applies its own limit, `queriesMax`, before a query gets here. The size counts characters. */
 const waitingMax = 1_000_000
 const waitingUnitsMax = 256 * 1024 * 1024
-/** The maximum time for which queries wait while no reader process is available, in milliseconds. */
+/** The maximum time for which queries wait while no reader process is available. */
 const unavailableMsMax = 10_000
 /**
- * A query or `identify` check fails after this many reader or authenticator processes have exited while handling it.
- * These processes run nothing but such requests, so the request may be the cause.
+ * A request fails after this many processes have exited while handling it. They run nothing else, so the request may be
+ * the cause.
  */
 const requestAttemptsMax = { ask: 2, identify: 2 }
 
-/** The maximum time that a scrape waits for the reader's metrics, in milliseconds. A query may be blocking the reader's event loop. */
+/** A scrape waits only briefly, because a query may be blocking the reader's event loop. */
 const metricsWaitMsMax = 400
 
 const findingsWaitMsMax = 2_000
@@ -37,7 +34,7 @@ const identifyErrorCodes: ReadonlySet<ErrorCode> = new Set(['caller-unknown', 'c
 
 export class ReaderLink implements QueryLoader {
   readonly #path: string
-  /** The link client is created on the first request, because the reader or authenticator process exists only if the app needs it. */
+  /** Created on the first request, because the process exists only if the app needs it. */
   #client: LinkClient | null = null
   #lastMetrics = '[]'
   #pendingMetrics: Promise<string> | null = null
@@ -62,7 +59,7 @@ export class ReaderLink implements QueryLoader {
     }
   }
 
-  /** Throws the same errors as `identifyCaller`. Also throws 'identify-failed' if the authenticator exits or hangs during the request. */
+  /** Throws the errors of `identifyCaller`, and 'identify-failed' if the authenticator exits or hangs during the request. */
   async identify(headers: Readonly<Record<string, string>>, timeoutMs: number): Promise<Sender> {
     const timeout = new AbortController()
     const cancelTimeout = ioTimeout(timeoutMs, () => timeout.abort())
@@ -78,8 +75,8 @@ export class ReaderLink implements QueryLoader {
   }
 
   /**
-   * Returns the metrics of the reader or authenticator process as a JSON list. While the process is busy, returns the
-   * previous metrics, so that sums over all processes do not drop. Never rejects.
+   * Returns a JSON list. While the process is busy, returns the previous list, so that sums over processes do not drop.
+   * Never rejects.
    */
   async metrics(): Promise<string> {
     this.#pendingMetrics ??= this.#link()

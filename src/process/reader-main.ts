@@ -26,8 +26,7 @@ runAsChild<ReaderConfig>(async (config, { forwardLogs }) => {
   if (role === 'reader') await runWarmUps()
   const { socket, heartbeatFile } = paths.readers[role]
   rmSync(socket, { force: true })
-  // Give the authenticator an app definition without queries. Otherwise a long query timeout would delay the detection of a hung
-  // authenticator.
+  // The authenticator gets no queries, because a long query timeout would delay the detection of a hung authenticator.
   const served = role === 'reader' ? definition : { ...definition, queries: new Map() }
   return openReader({
     definition: served,

@@ -25,12 +25,11 @@ export interface ReaderDependencies {
   readonly metrics?: () => Promise<string>
 }
 
-/** The interval between the heartbeats that show that the reader's event loop is not blocked, in milliseconds. */
 const heartbeatMs = 100
-/** While no query runs, the event loop may be blocked for at least this long before the process counts as hung, in milliseconds. */
+/** While no query runs, the event loop may be blocked for at least this long before the process counts as hung. */
 const idleMsMin = 5_000
 
-/** Starts the server. Resolves, once the owner can send requests, with an object that stops the server. */
+/** Resolves once the owner can send requests. */
 export async function openReader({
   definition,
   dataDir,
@@ -39,8 +38,7 @@ export async function openReader({
   metrics = async () => '[]',
 }: ReaderDependencies): Promise<{ stop(): Promise<void> }> {
   const { databases, options, queries } = definition
-  // Open the databases on the first query. The owner creates the database files of a new app, and every query comes through the
-  // owner, so the files exist by then.
+  // The databases open on the first query. That query comes through the owner, which has created a new app's files by then.
   const openings = new Map<number | undefined, Promise<Readers>>()
   const loaders = new Map<Readers, QueryLoader>()
   const loaderOf = (readers: Readers): QueryLoader => {
@@ -61,7 +59,6 @@ export async function openReader({
     openings.set(partition, opening)
     return opening
   }
-  /** The timeout of each running request, in milliseconds. */
   const running = new Map<symbol, number>()
   // A query that has timed out keeps running, and may block the event loop while no request is in progress.
   const idleMs = Math.max(idleMsMin, options.queryTimeoutMs, ...[...queries.values()].map((query) => query.definition.timeoutMs ?? 0))

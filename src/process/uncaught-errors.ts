@@ -6,10 +6,7 @@ import { inspect } from 'node:util'
 import { escapeLines } from '../std/text/escape.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 
-/**
- * Installs a handler that prints an uncaught error with its stack and exits with code 1, as Node.js does. The handler
- * does nothing if the app handles uncaught errors itself.
- */
+/** Prints an uncaught error with its stack and exits with code 1, as Node.js does, unless the app handles such errors itself. */
 export function showCrashes(): void {
   // Add the 'uncaughtException' listener only when an error occurs. If it were always registered, the app's own listeners, such
   // as Sentry's, would assume that other code terminates the process.

@@ -15,7 +15,7 @@ import type { Tsconfig } from './tsconfig.ts'
 /** The packages that may contain the compiler. TypeScript 7 has no compiler that JavaScript can call. */
 const compilerPackages = ['typescript', '@typescript/typescript6']
 
-/** The error for a source file that the loader cannot compile correctly. The message includes the remedy. */
+/** The message includes the remedy. */
 export class CompileError extends Error {}
 
 interface Compiler {

@@ -25,8 +25,8 @@ type Strip = (file: TransformOptions) => string
 const aliasesModule = 'headrace:aliases'
 
 /**
- * Imports a user's module. `headrace` and its subpaths resolve to the running copy, regardless of the version installed
- * next to the file, so the process loads only one copy of Headrace.
+ * `headrace` and its subpaths resolve to the running copy, even if another version is installed, so that only one copy
+ * is loaded.
  */
 export async function importModule(path: string, options: JitiOptions = {}): Promise<Readonly<Record<string, unknown>>> {
   // With `import`, Node would first scan jiti's bundle for its exports, which takes four times as long as running it.
@@ -125,10 +125,7 @@ function refuseDecorators(
   })
 }
 
-/**
- * Returns a private folder for caching compiled code, or false to disable the cache. The default folder of jiti is
- * shared by all users of the machine, who could read the app or inject code into it.
- */
+/** Returns false to disable the cache. jiti's default folder is shared by all users, who could read the app or inject code. */
 function cacheFolder(): string | false {
   if (/^(?:false|0)$/.test(process.env['JITI_FS_CACHE'] ?? process.env['JITI_CACHE'] ?? '')) return false
   const folder = join(tmpdir(), `headrace-compiled-${process.geteuid?.() ?? 0}`)

@@ -5,7 +5,7 @@
 import type { TransformOptions } from 'jiti'
 import type { CompilerOptions } from './tsconfig.ts'
 
-/** Returns the pragmas that apply to a file. The file's own pragmas take priority over the options. */
+/** The file's own pragmas take priority over the options. */
 export function jsxPragmas(file: string, source: string, options: CompilerOptions = {}): Readonly<Record<string, string>> | null {
   if (!/\.[jt]sx$/.test(file)) return null
   const own = (name: string): string | undefined => new RegExp(String.raw`[/*]\s*@${name}\s+([^\s*]+)`).exec(source)?.[1]

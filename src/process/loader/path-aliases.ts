@@ -10,7 +10,7 @@ import { type CompilerOptions, isFile, type Tsconfig } from './tsconfig.ts'
 /** The extensions that jiti loads by default, in its order, and `.jsx`. */
 export const sourceExtensions = ['.js', '.mjs', '.cjs', '.ts', '.tsx', '.mts', '.cts', '.mtsx', '.ctsx', '.jsx']
 
-/** How a module is imported. This selects a condition in the `imports` of package.json. */
+/** Selects a condition in the `imports` of package.json. */
 export type ImportKind = 'import' | 'require'
 
 /** Returns the source file that an alias names, or null if the name is not an alias of an existing file. */

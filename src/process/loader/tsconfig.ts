@@ -10,7 +10,7 @@ import { createRequire } from 'node:module'
 import { dirname, isAbsolute, join, resolve, sep } from 'node:path'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 
-/** The compiler options that the loader reads. All paths are absolute, except for the targets in `paths`. */
+/** All paths are absolute, except for the targets in `paths`. */
 export interface CompilerOptions {
   readonly baseUrl?: string | null
   readonly paths?: Readonly<Record<string, readonly string[]>> | null
@@ -47,7 +47,7 @@ interface TsconfigDocument {
   readonly references?: readonly { readonly path: string }[]
 }
 
-/** Finds configurations, and reads each configuration only once. */
+/** Reads each configuration only once. */
 export class Tsconfigs {
   readonly #byFile = new Map<string, Tsconfig>()
   readonly #nearestByFolder = new Map<string, string | null>()
