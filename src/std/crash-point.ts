@@ -26,7 +26,6 @@ export const crashPointNames = [
 
 export type CrashPointName = (typeof crashPointNames)[number]
 
-/** The crash points in global transactions and their recovery. */
 export const transactionCrashPointNames = [
   'transaction.before-prepare',
   'transaction.between-prepares',
@@ -46,10 +45,7 @@ export const queueCrashPointNames = ['queue.delivered', 'queue.before-acknowledg
 
 export type QueueCrashPointName = (typeof queueCrashPointNames)[number]
 
-/**
- * The crash points of a command log (Kafka or RocketMQ): after commands were read, and before and after the log commits
- * a page of events.
- */
+/** The crash points of a command log: after commands were read, and before and after the log commits a page of events. */
 export const logCrashPointNames = ['log.delivered', 'log.after-commit', 'log.before-page', 'log.after-page'] as const
 
 export type LogCrashPointName = (typeof logCrashPointNames)[number]
@@ -59,7 +55,6 @@ export const ownerCrashPointNames = ['take.before-commit', 'take.after-commit', 
 
 export type OwnerCrashPointName = (typeof ownerCrashPointNames)[number]
 
-/** The crash points in `headrace backup` and `headrace restore`. */
 export const copyCrashPointNames = [
   'backup.between-files',
   'backup.before-end',
@@ -105,10 +100,13 @@ export const sagaCrashPointNames = [
 
 export type SagaCrashPointName = (typeof sagaCrashPointNames)[number]
 
-/** The crash points around a call of `perform`: after its start has committed, after the call, and after its result or its last failure has committed. */
+/**
+ * Around a call of `perform`: after its start has committed, after the call, and after its result or last failure has
+ * committed.
+ */
 export type PerformCrashPointName = 'perform.before-call' | 'perform.after-call' | 'perform.after-result' | 'perform.after-last-failure'
 
-/** The crash points while follow-ups move to another partition: before a page is sent, after its commit there, and after the confirmation. */
+/** While follow-ups move to another partition: before a page is sent, after its commit there, and after the confirmation. */
 export const partitionCrashPointNames = ['partition.before-deliver', 'partition.after-receive', 'partition.after-deliver'] as const
 
 /** The crash points in `headrace partitions set`. */

@@ -6,10 +6,7 @@ export function digestOf(text: string): string {
   return hash('sha256', text, 'base64url').slice(0, 22)
 }
 
-/**
- * Returns a 32-bit hash that assigns a key to the same partition on every node. The algorithm is FNV-1a over UTF-16
- * code units, with the final mix of MurmurHash3.
- */
+/** FNV-1a over UTF-16 code units, with the final mix of MurmurHash3. It assigns a key to the same partition on every node. */
 export function hash32(text: string): number {
   let state = 0x811c9dc5
   for (let index = 0; index < text.length; index++) {
@@ -20,10 +17,7 @@ export function hash32(text: string): number {
   return (state ^ (state >>> 16)) >>> 0
 }
 
-/**
- * Returns a 53-bit hash as a safe integer. The algorithm is cyrb53 (public domain), which interleaves two
- * multiplicative hashes. A secret seed prevents untrusted clients from constructing collisions.
- */
+/** The algorithm is cyrb53 (public domain). A secret seed prevents untrusted clients from constructing collisions. */
 export function hash53(text: string, seed = 0): number {
   let high = 0xdeadbeef ^ seed
   let low = 0x41c6ce57 ^ seed
@@ -40,7 +34,7 @@ export function hash53(text: string, seed = 0): number {
 /** Returns a six-character tag that is derived from a name. Tags are persisted, so this function must never change. */
 export const nameTag = (name: string): string => (hash53(name) % 36 ** 6).toString(36).padStart(6, '0')
 
-/** Returns the hash that Kafka's Java producer uses to choose a partition. The partition is this hash modulo the number of partitions. */
+/** Kafka's Java producer chooses the partition as this hash modulo the number of partitions. */
 export const partitionHash = (key: string): number => murmur2(Buffer.from(key)) & 0x7fffffff
 
 /** MurmurHash2 (A. Appleby, 2008) with Kafka's seed. https://github.com/apache/kafka, Utils.murmur2 */

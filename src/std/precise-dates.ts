@@ -41,7 +41,6 @@ export const infiniteDate = (isNegative: boolean): Date => (isNegative ? new Dat
 export const isInfiniteDate = (date: Date): boolean =>
   date.getTime() === -timeMsMax || (date.getTime() === timeMsMax && microsecondsOf(date) > 0)
 
-/** Copies a date with its microseconds. */
 export const copyDate = (date: Date): Date => attach(new Date(date), microsecondsOf(date))
 
 /** Formats a date as `toISOString` does, but with six fractional digits if the date has microseconds. */

@@ -93,7 +93,6 @@ export function createRandom(seed: number): Random {
   return random
 }
 
-/** The maximum number of lookup tables for `zipf` that a generator caches. */
 const zipfTablesMax = 16
 
 /** Returns the cumulative weights of the Zipf distribution. Entry k is the sum of 1 / (i + 1) for i from 0 to k. */

@@ -3,10 +3,7 @@
  * tasks with the same period run together. An engine can then serve all of them with one statement or one commit.
  */
 
-/**
- * A timer may fire up to this many milliseconds before its periodic tick. That tick still counts as done, so that it is
- * not scheduled twice.
- */
+/** A timer may fire this much before its tick. That tick still counts as done, so that it is not scheduled twice. */
 const earlyMsMax = 3
 
 export const untilNextTickMs = (periodMs: number): number =>

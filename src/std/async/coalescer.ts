@@ -10,34 +10,28 @@ import { detach } from './detach.ts'
 export class Coalescer<Result = void> {
   readonly #task: () => Result | Promise<Result>
   readonly #gather: (() => Promise<unknown>) | undefined
-  /** The next round (execution) of the task, which has been requested but has not started yet. */
+  /** The round that has been requested but has not started yet. */
   #nextRun: Promise<Result> | null = null
-  /**
-   * Resolves when the most recently requested round (one execution of the task) ends, whether it succeeds or fails.
-   * Null once that round has ended.
-   */
+  /** Resolves when the most recently requested round ends, whether it succeeds or fails. Null once that round has ended. */
   #lastRunEnded: Promise<void> | null = null
   #isTriggered = false
 
   /**
-   * A round (one run of `task`) starts one microtask after the previous round has ended, or after it was requested if
-   * no round was running. If `gather` is given, the round also waits for the promise that `gather` returns. All calls
-   * that arrive before the start share the round. `gather` must never reject.
+   * A round starts one microtask after the previous round has ended, or after it was requested if no round was running.
+   * If `gather` is given, the round also waits for the promise that `gather` returns. All calls that arrive before the
+   * start share the round. `gather` must never reject.
    */
   constructor(task: () => Result | Promise<Result>, gather?: () => Promise<unknown>) {
     this.#task = task
     this.#gather = gather
   }
 
-  /** True if a round (one execution of the coalesced task) is running or has been requested. */
+  /** True if a round is running or has been requested. */
   get isBusy(): boolean {
     return this.#lastRunEnded !== null
   }
 
-  /**
-   * Requests an execution of the task, and settles with its result. An execution that leaves work unfinished may call
-   * `run` to request another one, but must not await it.
-   */
+  /** Requests a round, and settles with its result. A round may call `run` to request another round, but must not await it. */
   run(): Promise<Result> {
     if (this.#nextRun !== null) return this.#nextRun
     const previousEnded = this.#lastRunEnded ?? Promise.resolve()
@@ -55,21 +49,18 @@ export class Coalescer<Result = void> {
     return next
   }
 
-  /** Like `run`, requests a round (one execution) of the shared task, but does not wait for it. The task must handle its own errors. */
+  /** Like `run`, but does not wait. The task must handle its own errors. */
   trigger(): void {
     if (this.#isTriggered) return
     this.#isTriggered = true
     detach(this.run())
   }
 
-  /** Resolves when the task is not running, and no further execution has been requested. Never rejects. */
+  /** Resolves when no round is running or requested. Never rejects. */
   async settled(): Promise<void> {
     while (this.#lastRunEnded !== null) await this.#lastRunEnded
   }
 }
 
-/**
- * A `gather` function for a `Coalescer`. It delays the next run of the task until the end of the current turn of the
- * event loop, so that all calls from this turn share that run.
- */
+/** A `gather` function with which all calls from the current turn of the event loop share a round. */
 export const endOfTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))

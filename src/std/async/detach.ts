@@ -5,10 +5,7 @@ import { errorMessage, textFieldOf } from '../errors/thrown-values.ts'
 /** The code of the process warning for a failed background task. Tests and simulations fail if this warning is emitted. */
 export const defectCode = 'HEADRACE_DEFECT'
 
-/**
- * Lets `work` continue in the background. `work` must handle its own errors. If it rejects anyway, that is a bug in
- * Headrace: the error is reported as a warning, and does not crash the user's process.
- */
+/** `work` must handle its own errors. A rejection is a bug in Headrace, and becomes a warning instead of a crash. */
 export function detach(work: PromiseLike<unknown> | undefined): void {
   work?.then(undefined, reportDefect)
 }

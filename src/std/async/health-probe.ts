@@ -12,19 +12,12 @@ import type { Lifetime } from './lifetime.ts'
 import { HeartbeatAge } from './heartbeat-age.ts'
 import { errorMessage } from '../errors/thrown-values.ts'
 
-/**
- * How long a failure must last before it is reported. The value covers a stall of two seconds, plus the delay until the
- * end of the stall is observed.
- */
+/** Covers a stall of two seconds, plus the delay until the end of the stall is observed. */
 const thresholdMsDefault = 2_200
-/**
- * When measuring how long a failure has lasted, the gap between two health checks counts as at most this many
- * milliseconds, because this process may have been paused.
- */
+/** The gap between two checks counts as at most this long, because this process may have been paused. */
 const gapMsMax = 1_000
-/** The interval between two polls of the health state, in milliseconds. */
 export const pollMs = 250
-/** The health state is polled periodically. While health probes succeed, a probe is sent only once in this many polls. */
+/** While probes succeed, a probe is sent only once in this many polls. */
 const pollsPerProbe = 2
 
 export class SustainedFailure {
@@ -38,10 +31,7 @@ export class SustainedFailure {
     this.#thresholdMs = thresholdMs
   }
 
-  /**
-   * Records that the problem is present now, and returns true if it has lasted for `thresholdMs`. The duration is the
-   * sum of the intervals between calls of this method. Each interval counts as at most `gapMsMax`.
-   */
+  /** Records that the problem is present now, and returns true if it has lasted for `thresholdMs`. */
   record(reason: string): boolean {
     if (this.#age.observe(this.#resets, performance.now(), gapMsMax) >= this.#thresholdMs) this.reason = reason
     return this.reason !== null
@@ -59,14 +49,14 @@ export class HealthProbe {
   readonly #lifetime: Lifetime
   readonly #probe: () => Promise<unknown>
   readonly #noResponseReason: string | null
-  /** Identifies the health probe that is currently in flight. The results of older probes are ignored. */
+  /** Identifies the probe in flight. The results of older probes are ignored. */
   #running: symbol | null = null
   #failure: { readonly error: unknown } | null = null
   #polls = 0
 
   /**
-   * `noResponseReason` is the problem to report when a probe gets no response. Pass null if a probe may take a long
-   * time, so that only failed probes count.
+   * `noResponseReason` is reported when a probe gets no response. With null, a probe may take long, and only failed
+   * probes count.
    */
   constructor(lifetime: Lifetime, probe: () => Promise<unknown>, noResponseReason: string | null) {
     this.#lifetime = lifetime
@@ -75,7 +65,6 @@ export class HealthProbe {
     lifetime.every(pollMs, 'idle', () => this.#poll())
   }
 
-  /** The description of the problem, once it has lasted long enough to be reported. Null otherwise. */
   get reason(): string | null {
     return this.#problem.reason
   }
@@ -92,8 +81,8 @@ export class HealthProbe {
   }
 
   /**
-   * Runs the health probe immediately, and retries after short pauses while `shouldRetry` returns true for the error.
-   * The result of an earlier probe that is still in flight is ignored. Never rejects.
+   * Probes immediately, and retries after short pauses while `shouldRetry` returns true for the error. The result of an
+   * earlier probe that is still in flight is ignored. Never rejects.
    */
   async probeNow(shouldRetry: (error: unknown) => boolean = () => false): Promise<void> {
     if (this.#lifetime.isClosed) return
@@ -114,7 +103,7 @@ export class HealthProbe {
 
   #poll(): void {
     this.#polls += 1
-    // The health probe is not tracked as pending work, so that closing never waits for an unresponsive server.
+    // The probe is not tracked as pending work, so that closing never waits for an unresponsive server.
     if (this.#running === null && (this.#failure !== null || this.#polls % pollsPerProbe === 0)) detach(this.probeNow())
     const reason = this.#failure !== null ? errorMessage(this.#failure.error) : this.#running !== null ? this.#noResponseReason : null
     if (reason !== null) this.#problem.record(reason)

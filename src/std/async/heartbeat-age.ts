@@ -10,8 +10,7 @@ export class HeartbeatAge<Heartbeat extends string | number | null> {
   #ageMs = 0
 
   /**
-   * Records the heartbeat value that was read at time `now`, and returns how long the value has been unchanged, in
-   * milliseconds.
+   * Records the heartbeat value that was read at time `now`, and returns how long the value has been unchanged.
    *
    * At most `gapMsMax` of the time since the previous observation counts. While this process was paused or could not
    * read the heartbeat, the other process may have been unable to write it.
@@ -23,7 +22,7 @@ export class HeartbeatAge<Heartbeat extends string | number | null> {
     return this.#ageMs
   }
 
-  /** Returns the age of the heartbeat at time `now`, in milliseconds, assuming that it has not changed since the last observation. */
+  /** Returns the age at time `now`, assuming that the heartbeat has not changed since the last observation. */
   msAt(now: number): number {
     return this.#ageMs + (now - this.#observedAt)
   }

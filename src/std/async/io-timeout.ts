@@ -12,8 +12,7 @@
 export function ioTimeout(ms: number, onTimeout: (readUntil: number) => void): () => void {
   const dueAt = performance.now() + ms
   const waitForIo = (): void => {
-    // The event loop runs timers before it reads incoming data. Wait for one more timer, so that data that has already arrived is
-    // read first.
+    // The event loop runs timers before it reads sockets. One more timer lets it read the data that has already arrived.
     timer = setTimeout(onTimeout, 0, performance.now())
   }
   const onDue = (): void => {

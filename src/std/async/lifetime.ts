@@ -36,12 +36,11 @@ export class Lifetime {
     this.#closedError = closedError
   }
 
-  /** True if `close()` has been called. */
   get isClosed(): boolean {
     return this.#closed !== null
   }
 
-  /** A signal that aborts when `close()` is called, with the closed error as its reason. The signal allows any number of listeners. */
+  /** Aborts when `close()` is called, with the closed error as its reason. It allows any number of listeners. */
   get signal(): AbortSignal {
     if (this.#abortController === null) {
       this.#abortController = new AbortController()
@@ -51,14 +50,13 @@ export class Lifetime {
     return this.#abortController.signal
   }
 
-  /** Throws the error from `closedError` if the lifetime is closed. */
   throwIfClosed(): void {
     if (this.#closed !== null) throw this.#closedError()
   }
 
   /**
-   * Calls `end` when this `Lifetime` object is closed, before its shutdown function runs. Calls `end` immediately if
-   * the object is already closed. Returns a function that removes the listener.
+   * Calls `end` before the shutdown function runs, or at once if already closed. Returns a function that removes the
+   * listener.
    */
   onClose(end: () => void): () => void {
     const key = {}
@@ -67,10 +65,7 @@ export class Lifetime {
     return () => this.#closeListeners.delete(key)
   }
 
-  /**
-   * Starts `work` and tracks it, so that `settled` waits for it. Rejects without starting the work if `close()` has
-   * already been called.
-   */
+  /** Starts `work` and tracks it, so that `settled` waits for it. Rejects without starting the work after `close()`. */
   async call<T>(work: () => Promise<T>): Promise<T> {
     this.throwIfClosed()
     // Track the call before starting it, because the synchronous part of `work` may already call `close()`.
@@ -95,8 +90,8 @@ export class Lifetime {
   }
 
   /**
-   * Waits for `work`. If this `Lifetime` is closed first, rejects immediately with the error that reports the closing.
-   * If `work` still produces a result after that, the result is passed to `release`.
+   * Waits for `work`, but rejects with the closed error at `close()`. A result that arrives after that is passed to
+   * `release`.
    */
   untilClosed<T>(work: PromiseLike<T>, release?: Release<T>): Promise<T> {
     const throwClosed = (): never => {
@@ -105,10 +100,7 @@ export class Lifetime {
     return withCancellation(work, (cancel) => this.onClose(cancel), throwClosed, release)
   }
 
-  /**
-   * Calls `action` once after `ms` milliseconds, unless this `Lifetime` is closed first. If `action` returns a promise,
-   * the `settled` method waits for that promise. Returns a function that cancels the timer.
-   */
+  /** Calls `action` once after `ms`, and `settled` waits for its promise. Returns a function that cancels the timer. */
   after(ms: number, kind: TimerKind, action: () => unknown): () => void {
     const onDue = (): void => {
       cancel()
@@ -119,10 +111,7 @@ export class Lifetime {
     return cancel
   }
 
-  /**
-   * Like `after`, but calls `action` every `ms` milliseconds, even after a failure. A call is skipped while the promise
-   * of the previous call is pending.
-   */
+  /** Like `after`, but repeats, even after a failure. A call is skipped while the promise of the previous call is pending. */
   every(ms: number, kind: TimerKind, action: () => unknown): () => void {
     let isRunning = false
     const onDone = (): void => {
@@ -137,9 +126,8 @@ export class Lifetime {
   }
 
   /**
-   * Closes this object, after which no new call starts and no timer fires. The first call of `close` runs `shutdown`
-   * immediately. `shutdown` determines the order in which resources are closed, and how long to wait for the work in
-   * flight (`settled()`). The default only waits for that work.
+   * The first call runs `shutdown` immediately. `shutdown` determines the order in which resources are closed, and how
+   * long to wait for the work in flight (`settled()`). The default only waits for that work.
    */
   close(shutdown: () => PromiseLike<unknown> | undefined = () => this.settled()): Promise<void> {
     if (this.#closed !== null) return this.#closed
@@ -161,7 +149,7 @@ export class Lifetime {
     return closed.promise
   }
 
-  /** Closes this `Lifetime` object without waiting for the work in flight that it tracks. */
+  /** Closes without waiting for the work in flight. */
   end(): void {
     if (this.#closed === null) detach(this.close(() => undefined))
   }

@@ -7,16 +7,13 @@ import { HeadraceError } from '../errors/errors.ts'
 
 export interface RetryOptions {
   /**
-   * Returns true if another attempt may succeed after this error. `attempt` is the number of the failed attempt,
-   * starting at 1. This callback is also the place to report the failure.
+   * Returns true if another attempt may succeed. `attempt` starts at 1. This callback is also the place to report the
+   * failure.
    */
   readonly shouldRetry: (error: unknown, attempt: number) => boolean
   /** Stops the retries, and interrupts the pause between them. An attempt that is already in flight is still awaited. */
   readonly signal: AbortSignal | undefined
-  /**
-   * The time limit for retries, in milliseconds from the start of the first attempt. An attempt that fails after this
-   * time is not retried.
-   */
+  /** Counts from the start of the first attempt. An attempt that fails after this time is not retried. */
   readonly maxElapsedMs?: number
   readonly baseMs: number
   readonly maxMs: number
@@ -26,8 +23,8 @@ export interface RetryOptions {
 }
 
 /**
- * Calls `call` until it succeeds, and returns its result. Throws the last error if `shouldRetry` returns false, the
- * signal aborts, or `maxElapsedMs` has elapsed. The first attempt is always made.
+ * Makes at least one attempt. Throws the last error if `shouldRetry` returns false, the signal aborts, or
+ * `maxElapsedMs` elapses.
  */
 export async function retry<T>(call: () => PromiseLike<T> | T, options: RetryOptions): Promise<T> {
   const { shouldRetry, signal, maxElapsedMs = Number.POSITIVE_INFINITY, baseMs, maxMs, random, pause: wait = pause } = options
@@ -43,10 +40,7 @@ export async function retry<T>(call: () => PromiseLike<T> | T, options: RetryOpt
   }
 }
 
-/**
- * Returns true if the error table marks this error as retryable, which means that the same call may succeed later. Only
- * a `HeadraceError` can be retryable.
- */
+/** Returns true for a `HeadraceError` that the error table marks as retryable. */
 export function isRetryable(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && error.retryable
 }

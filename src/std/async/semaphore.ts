@@ -16,14 +16,13 @@ export class Semaphore {
     return this.#waiters.size
   }
 
-  /** Acquires a permit without waiting. Returns false if no permit is free. */
   tryAcquire(): boolean {
     if (this.#acquired >= this.#max) return false
     this.#acquired += 1
     return true
   }
 
-  /** Waits for a permit. Resolves with true when the permit is acquired, or with false if the signal aborts first. */
+  /** Resolves with false if the signal aborts first. */
   acquire(signal?: AbortSignal): Promise<boolean> {
     if (signal?.aborted === true) return Promise.resolve(false)
     if (this.tryAcquire()) return Promise.resolve(true)

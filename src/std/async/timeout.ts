@@ -12,9 +12,8 @@ export const aborted: unique symbol = Symbol('aborted')
 export type Release<T> = (lateValue: T) => unknown
 
 /**
- * Waits for `work` for at most `ms` milliseconds. On timeout, returns the result of `onTimeout`, which may also throw.
- * The timeout does not cancel `work`. If `work` resolves late, its value is passed to `release`. If it rejects late,
- * the rejection is ignored.
+ * On timeout, returns the result of `onTimeout`, which may also throw. The timeout does not cancel `work`. If `work`
+ * resolves late, its value is passed to `release`. If it rejects late, the rejection is ignored.
  */
 export function withTimeout<T, TimedOut = typeof timedOut>(
   work: PromiseLike<T>,
@@ -26,8 +25,8 @@ export function withTimeout<T, TimedOut = typeof timedOut>(
 }
 
 /**
- * Like `withTimeout`, but waits until the signal aborts. A signal that is already aborted takes precedence, even if
- * `work` has already settled.
+ * Like `withTimeout`, but with a signal. A signal that is already aborted takes precedence, even if `work` has already
+ * settled.
  */
 export function withAbort<T, Aborted = typeof aborted>(
   work: PromiseLike<T>,
@@ -44,10 +43,7 @@ export function withAbort<T, Aborted = typeof aborted>(
   return withCancellation(work, watch, onAbort, release)
 }
 
-/**
- * The common implementation of `withTimeout` and `withAbort`, which also supports other cancellation conditions.
- * `watch` must call `cancel` when the wait should end, and must return a function that stops watching.
- */
+/** `watch` must call `cancel` when the wait should end, and must return a function that stops watching. */
 export function withCancellation<T, Cancelled>(
   work: PromiseLike<T>,
   watch: (cancel: () => void) => () => void,

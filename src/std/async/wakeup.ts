@@ -5,9 +5,8 @@
 import { pause } from './backoff.ts'
 
 export interface WaitLimits {
-  /** The wait ends when this signal aborts. */
   readonly signal?: AbortSignal | undefined
-  /** The longest time to wait, in milliseconds. If omitted, no timer is started. */
+  /** If omitted, no timer is started. */
   readonly ms?: number | undefined
   /** Replaces the function that waits for `ms`, so that a different clock can be used. */
   readonly pause?: (ms: number, signal: AbortSignal) => Promise<void>

@@ -37,7 +37,7 @@ export class Deque<T> {
     return this.#length === 0 ? undefined : this.#slots[this.#head]
   }
 
-  /** Returns the item at `index`, where 0 is the front of the queue. */
+  /** Index 0 is the front of the queue. */
   at(index: number): T | undefined {
     return index < 0 || index >= this.#length ? undefined : this.#slots[(this.#head + index) & (this.#slots.length - 1)]
   }

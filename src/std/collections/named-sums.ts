@@ -2,7 +2,7 @@
 export class NamedSums {
   readonly #sums = new Map<string, number>()
 
-  /** Adds a contributor to the sum `name`. Returns a function that replaces the contributor's number and returns the new sum. */
+  /** Returns a function that replaces the new contributor's number and returns the new sum. */
   contributor(name: string): (value: number) => number {
     let own = 0
     return (value) => {

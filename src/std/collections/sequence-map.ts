@@ -26,7 +26,6 @@ export class SequenceMap<T extends object> {
     return this.#pages.get(Math.floor(number / pageSize))?.items[number % pageSize]
   }
 
-  /** Stores an item under a number, and replaces any previous item with that number. */
   set(number: number, item: T): void {
     const pageIndex = Math.floor(number / pageSize)
     let page = this.#pages.get(pageIndex)
@@ -41,7 +40,6 @@ export class SequenceMap<T extends object> {
     page.items[number % pageSize] = item
   }
 
-  /** Removes and returns the item that is stored under a number. */
   remove(number: number): T | undefined {
     const pageIndex = Math.floor(number / pageSize)
     const page = this.#pages.get(pageIndex)

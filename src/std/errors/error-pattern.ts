@@ -7,10 +7,7 @@ type DeadLetterFields = Readonly<Record<'message' | 'key' | 'id', string>>
 
 const quoted = /"[^"\n]*"|'[^'\n]*'|`[^`\n]*`/g
 const word = /[\p{L}\p{N}_-]+/gu
-/**
- * Matches a sequence of '#' placeholders (masked numbers in an error message) that came from a single value, such as
- * 12.50, 10.0.0.5:5432 or a time of day.
- */
+/** Matches the masked numbers of a single value, such as 12.50, 10.0.0.5:5432 or a time of day. */
 const compoundValue = /#(?:[.,:/+]#)+/g
 
 /**

@@ -47,18 +47,12 @@ export class HeadraceError extends Error {
   }
 }
 
-/**
- * Returns a `HeadraceError` unchanged. Wraps any other thrown value in a new `HeadraceError` with the given `code` and
- * the value's message.
- */
+/** Returns a `HeadraceError` unchanged, and wraps any other thrown value in a new one with the given `code`. */
 export function headraceErrorOf(thrown: unknown, code: ErrorCode): HeadraceError {
   return HeadraceError.is(thrown) ? thrown : new HeadraceError(code, errorMessage(thrown), { cause: thrown })
 }
 
-/**
- * Returns true if a TLS connection to a server has failed. Such a failure may be transient, but on the first start it
- * indicates a wrong setting.
- */
+/** A failed TLS connection may be transient, but on the first start it indicates a wrong setting. */
 export function isTlsFailure(error: HeadraceError): boolean {
   return error.details?.['tls'] === true
 }

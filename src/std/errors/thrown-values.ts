@@ -7,13 +7,10 @@
  * it.
  */
 
-/** The default for the maximum length of the text that `errorMessage` returns. */
 const reasonCharactersMax = 2_000
-/** The maximum depth to which nested causes, lists and fields are followed when an error is described. */
+/** The limits of one description: the depth of nested causes, the objects that are inspected, and the entries that are shown. */
 const depthMax = 4
-/** The maximum number of objects that are inspected to describe one error. */
 const objectsMax = 32
-/** The maximum number of list entries or field names that an error description shows. */
 const entriesMax = 5
 const fieldCharactersMax = 100
 
@@ -37,25 +34,24 @@ export function errorMessage(thrown: unknown, charactersMax = reasonCharactersMa
     .replace(/\p{Surrogate}/gu, '\uFFFD')
 }
 
-/** Returns a field of a thrown value. Returns undefined if the field is missing, or if reading it throws. */
+/** Returns undefined if the field is missing, or if reading it throws. */
 export function fieldOf(thrown: unknown, name: string): unknown {
   return attempt(() => (thrown as Readonly<Record<string, unknown>> | null | undefined)?.[name])
 }
 
-/** Like `fieldOf`, but for a field that should be a string, such as `code`. Returns an empty string if the value is not a string. */
+/** Like `fieldOf`, but returns an empty string if the value is not a string. */
 export function textFieldOf(thrown: unknown, name: string): string {
   const value = fieldOf(thrown, name)
   return typeof value === 'string' ? value : ''
 }
 
-/** Like `instanceof`, but never throws. */
 export function isInstance<T>(thrown: unknown, type: abstract new (...args: never[]) => T): thrown is T {
   return attempt(() => thrown instanceof type) === true
 }
 
 /**
- * Returns true for an `Error`, including one from another JavaScript realm. Under Jest, the errors that Node.js itself
- * creates are not instances of `Error`.
+ * Also accepts an `Error` from another realm. Under Jest, the errors that Node.js itself creates are not instances of
+ * `Error`.
  */
 export function isError(thrown: unknown): thrown is Error {
   return isInstance(thrown, Error) || attempt(() => Object.prototype.toString.call(thrown)) === '[object Error]'
@@ -83,10 +79,7 @@ function attempt<T>(read: () => T): T | undefined {
   }
 }
 
-/**
- * Describes a value. Returns an empty string if the value has no useful content, has already been described, or exceeds
- * the limits on depth and object count.
- */
+/** Returns an empty string if the value has no useful content, has already been described, or exceeds the limits. */
 function describe(value: unknown, depth: number, seen: Set<unknown>): string {
   if (typeof value === 'function') return `function ${textFieldOf(value, 'name')}`.trim()
   if (typeof value !== 'object' || value === null) return String(value).trim().slice(0, reasonCharactersMax)
@@ -115,8 +108,8 @@ function describeList(list: readonly unknown[], describePart: (part: unknown) =>
 }
 
 /**
- * Returns the result of the object's custom `toString`, or an empty string if it has none. Buffers and typed arrays are
- * skipped, because they contain data and not an error description.
+ * Returns the result of a custom `toString`, or an empty string. Buffers and typed arrays are skipped, because they
+ * contain data.
  */
 function ownText(value: object): string {
   const text = ArrayBuffer.isView(value) ? '' : (attempt(() => String(value)) ?? '')

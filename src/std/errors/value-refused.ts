@@ -2,10 +2,7 @@
 import { isDate } from '../date.ts'
 import { HeadraceError } from './errors.ts'
 
-/**
- * Creates the error for a value that no database can store, such as undefined, NaN or a list. `where` names the column
- * or the parameter.
- */
+/** For a value that no database can store, such as undefined, NaN or a list. `where` names the column or the parameter. */
 export function valueRefusedError(value: unknown, where: string): HeadraceError {
   const [kind, remedy] =
     value === undefined || typeof value === 'number'

@@ -11,10 +11,7 @@ const emptyBuffer = Buffer.alloc(0)
 /** A surrogate code point in UTF-8 form. UTF-8 forbids surrogates, so this sequence is always invalid. */
 const encodedSurrogate = Buffer.from([0xed, 0xa0, 0x80])
 
-/**
- * Converts a stream to UTF-8, regardless of where its chunk boundaries fall. A byte order mark is preserved, in its
- * UTF-8 form. Buffers at most 3 bytes between chunks.
- */
+/** Converts a stream, regardless of its chunk boundaries. Preserves a byte order mark. Buffers at most 3 bytes between chunks. */
 export class Utf8Stream {
   #encoding: 'utf-8' | 'utf-16le' | 'utf-16be' | undefined
   #pending: Buffer = emptyBuffer
@@ -40,7 +37,7 @@ export class Utf8Stream {
     return encodeUtf8(units.toString('utf16le'))
   }
 
-  /** Returns the remaining output at the end of the stream. An incomplete UTF-16 character is returned as invalid UTF-8. */
+  /** Returns the remaining output at the end of the stream. */
   finish(): Buffer {
     return this.#pending.length === 0 || this.#encoding === undefined ? this.#pending : encodedSurrogate
   }
@@ -50,8 +47,7 @@ function encodeUtf8(text: string): Buffer {
   const bytes = Buffer.from(text)
   let from = 0
   let offset = 0
-  // `Buffer.from` has replaced each unpaired surrogate with U+FFFD. Overwrite those three bytes with three bytes of invalid
-  // UTF-8, so that the parser rejects the text.
+  // `Buffer.from` has replaced each unpaired surrogate with U+FFFD. Overwrite that with invalid UTF-8, which the parser rejects.
   for (const { index } of text.matchAll(/\p{Surrogate}/gu)) {
     offset += Buffer.byteLength(text.slice(from, index))
     offset += encodedSurrogate.copy(bytes, offset)
@@ -60,7 +56,7 @@ function encodeUtf8(text: string): Buffer {
   return bytes
 }
 
-/** Skips any UTF-8 byte order marks at `start`, and returns the index at which the text begins. */
+/** Returns the index at which the text begins. */
 export function skipByteOrderMarks(bytes: Buffer, start: number, end: number): number {
   let at = start
   while (bytes[at] === 0xef && at + 2 < end && bytes[at + 1] === 0xbb && bytes[at + 2] === 0xbf) at += 3
@@ -89,10 +85,7 @@ const signatures: readonly (readonly [hex: RegExp, what: string, remedy: string]
   [/^(?:0000feff|00[2-7]|[2-7].00|000000[2-7])/, 'the text is UTF-32, or UTF-16 without a byte order mark', 'Save it as UTF-8.'],
 ]
 
-/**
- * Detects from the first bytes that the input is not UTF-8 text, for example because it is compressed or is UTF-32.
- * Returns null if the bytes could be the start of a text.
- */
+/** Detects from the first bytes that the input is not text, for example because it is compressed or is UTF-32. */
 export function signatureFault(bytes: Buffer): EncodingFault | null {
   const head = bytes.toString('hex', 0, 4)
   const found = signatures.find(([hex]) => hex.test(head))
@@ -118,10 +111,7 @@ export function utf8Fault(bytes: Buffer): EncodingFault | null {
   return null
 }
 
-/**
- * Returns true if `byte` is valid at position `index` of a UTF-8 sequence. After some lead bytes, the second byte has a
- * narrower range, which excludes overlong forms, surrogates, and code points above U+10FFFF.
- */
+/** Some lead bytes narrow the range of the second byte, to exclude overlong forms, surrogates, and values above U+10FFFF. */
 function isContinuationByte(lead: number, index: number, byte: number): boolean {
   if (index > 1) return byte >= 0x80 && byte <= 0xbf
   return byte >= (lead === 0xe0 ? 0xa0 : lead === 0xf0 ? 0x90 : 0x80) && byte <= (lead === 0xed ? 0x9f : lead === 0xf4 ? 0x8f : 0xbf)

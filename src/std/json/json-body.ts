@@ -17,7 +17,7 @@ import { jsonText } from './json-checks.ts'
 const quote = 0x22
 const backslash = 0x5c
 
-/** Returns true if the JSON text from `start` to `end` is nested more than `max` levels deep. Brackets inside strings do not count. */
+/** Brackets inside strings do not count. */
 export function isTooDeep(bytes: Uint8Array, start: number, end: number, max: number): boolean {
   // A short text cannot be too deep: valid JSON with n levels has at least n opening and n closing brackets.
   if (end - start < 2 * max) return false
@@ -37,10 +37,7 @@ export function isTooDeep(bytes: Uint8Array, start: number, end: number, max: nu
   return false
 }
 
-/**
- * Returns true if the JSON text might contain a forbidden property name, such as `__proto__`, written literally or with
- * escapes. Only for such texts must the parsed value be searched for these names.
- */
+/** Checks the text for forbidden keys, literal or with escapes. Only if it may have one must the parsed value be searched. */
 function mayHaveForbiddenKey(text: string): boolean {
   return text.includes('"__proto__"') || text.includes('"constructor"') || text.includes('\\u')
 }
@@ -69,10 +66,7 @@ const bodySource: JsonSource = {
   severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
 }
 
-/**
- * The maximum size of a body that is tested with the regular expression for simple JSON objects (`flatObject`). The
- * limit bounds the cost of `flatName`, which searches the rest of the text for a duplicate of each property name.
- */
+/** Bounds the cost of `flatName`, which searches the rest of the text for a duplicate of each name. */
 const flatBytesMax = 512
 const flatName = /"([A-Za-z]\w*)":(?!.*"\1":)/.source
 const flatValue = /"[ !#-[\]-~]*"|0|-?[1-9]\d{0,14}|true|false|null/.source
@@ -93,7 +87,7 @@ export function bodyText(bytes: Buffer, depthMax: number, source: JsonSource = b
   return flatObject.test(text) ? text : jsonText(parseBody(utf8Of(bytes), depthMax, source))
 }
 
-/** Parses a UTF-8 request body, or one line of a body, as JSON. Throws 'body-not-json', 'body-too-deep' or 'body-forbidden-key'. */
+/** Parses a body, or one line of a body. Throws 'body-not-json', 'body-too-deep' or 'body-forbidden-key'. */
 export function parseBody(bytes: Buffer, depthMax: number, source: JsonSource = bodySource): unknown {
   checkUtf8(bytes, source)
   if (isTooDeep(bytes, 0, bytes.length, depthMax))

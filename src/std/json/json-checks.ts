@@ -1,10 +1,7 @@
 /** Checks on JSON from untrusted clients: how deeply a value is nested, and whether it can be serialized again. */
 import { HeadraceError } from '../errors/errors.ts'
 
-/**
- * Returns the nesting depth of a JSON value, but stops counting once the depth exceeds `max`. Uses no recursion, so
- * that no input can overflow the stack.
- */
+/** Stops counting once the depth exceeds `max`. Uses no recursion, so that no input can overflow the stack. */
 export function jsonDepth(value: unknown, max: number): number {
   let depth = 0
   let level: unknown[] = [value]
@@ -22,13 +19,10 @@ export function jsonDepth(value: unknown, max: number): number {
   return depth
 }
 
-/**
- * Serializes an untrusted value with `JSON.stringify`. Throws 'body-not-json' for a number beyond 1.8e308, because that
- * number was parsed as Infinity and would be serialized as null.
- */
+/** Throws 'body-not-json' for a number beyond 1.8e308, because it was parsed as Infinity and would be serialized as null. */
 export function jsonText(value: unknown): string {
   const text = JSON.stringify(value)
-  // Infinity is serialized as null, so the value has to be searched for Infinity only in the rare case that its JSON contains 'null'.
+  // Infinity is serialized as null, so the search is needed only in the rare case that the text contains 'null'.
   if (text.includes('null') && hasInfinity(value))
     throw new HeadraceError('body-not-json', 'A number is too large: the largest is 1.8e308. Send it as a string.')
   return text

@@ -12,7 +12,10 @@
 import { digestOf } from '../hash.ts'
 import { parseJson } from './parse-json.ts'
 
-/** The two halves of the latest result of `hashText` or `hashValue`. Module-level variables avoid allocating an object for each result. */
+/**
+ * The two halves of the latest result of `hashText` or `hashValue`. These variables avoid allocating an object for each
+ * result.
+ */
 let high = 0
 let low = 0
 
@@ -22,8 +25,8 @@ export function digestOfJson(value: unknown): string {
 }
 
 /**
- * Returns true if a stored digest matches this input. An outcome that was imported from the journal of the first
- * release has a digest of the JSON text instead, which is recognized by having no dot.
+ * An outcome that was imported from the first release's journal has a digest of the JSON text instead. Such a digest
+ * has no dot.
  */
 export function isSameInput(stored: string, { digest, input }: { readonly digest: string; readonly input: string }): boolean {
   return stored === digest || (!stored.includes('.') && stored === digestOf(JSON.stringify(parseJson(input, { name: 'The input' }))))

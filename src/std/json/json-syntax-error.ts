@@ -20,7 +20,6 @@ export interface JsonSyntaxError {
    * followed by another value.
    */
   readonly kind: 'unfinished' | 'several' | 'wrong'
-  /** The index in the text at which the error occurs. */
   readonly at: number
   /** A description of the error, without an initial capital letter or a final period. */
   readonly what: string
@@ -32,7 +31,7 @@ type Expected = 'value' | 'key' | 'colon' | 'end'
 
 const syntaxError = (at: number, what: string, remedy: string): JsonSyntaxError => ({ kind: 'wrong', at, what, remedy })
 
-/** Returns the first syntax error in the text, or null if the text is valid JSON. */
+/** Returns null if the text is valid JSON. */
 export function findJsonSyntaxError(text: string): JsonSyntaxError | null {
   const closers: string[] = []
   let expected: Expected = 'value'
@@ -73,7 +72,7 @@ export function findJsonSyntaxError(text: string): JsonSyntaxError | null {
   }
 }
 
-/** Matches a sticky pattern at index `at`, and returns the index after the match. Returns `at` if the pattern does not match. */
+/** Returns the index after the match of a sticky pattern, or `at` if the pattern does not match. */
 function skip(pattern: RegExp, text: string, at: number): number {
   pattern.lastIndex = at
   return pattern.test(text) ? pattern.lastIndex : at
@@ -121,10 +120,7 @@ function invalidKeyError(text: string, at: number): JsonSyntaxError {
   return syntaxError(at, 'a key is missing', 'Write "key": value.')
 }
 
-/**
- * Recognizes syntax that is invalid in JSON and comes from other languages or from word processors, such as comments
- * and typographic quotes. Returns null if there is no such syntax at index `at`.
- */
+/** Recognizes syntax from other languages or from word processors, such as comments and typographic quotes. */
 function foreignSyntaxError(text: string, at: number): JsonSyntaxError | null {
   const next = text.slice(at, at + 3)
   if (/^(?:```|~~~)/.test(next)) return syntaxError(at, 'a Markdown fence surrounds the text', 'Remove the fence lines.')

@@ -2,6 +2,8 @@
  * Parses JSON that was written by people or by other programs. Invalid JSON is never repaired. It is refused with a
  * message that gives the error, its line and column, and the remedy. The error is located only after `JSON.parse` or
  * `isUtf8` has rejected the input.
+ *
+ * The exported functions throw 'body-not-json'.
  */
 import { isUtf8 } from 'node:buffer'
 import { signatureFault, utf8Fault } from './encoding.ts'
@@ -14,24 +16,22 @@ export interface JsonSource {
   readonly name: string
   /** The line number, if the text is one line of a larger input. */
   readonly line?: number
-  /** The advice to give if the text contains several JSON values. It replaces the default advice, which is to keep only one value. */
+  /** The advice if the text contains several JSON values. Default: to keep only one value. */
   readonly severalRemedy?: string
 }
 
-/** Decodes UTF-8 bytes to a string. Throws 'body-not-json' if the bytes are not valid UTF-8. */
 export function decodeUtf8(bytes: Buffer, source: JsonSource): string {
   checkUtf8(bytes, source)
   return bytes.toString('utf8')
 }
 
-/** Throws 'body-not-json' if the bytes are not valid UTF-8. */
 export function checkUtf8(bytes: Buffer, source: JsonSource): void {
   if (isUtf8(bytes)) return
   const fault = signatureFault(bytes) ?? utf8Fault(bytes)
   throw notJsonError(source, bytes.toString('utf8', 0, fault?.at ?? 0), fault?.what ?? 'it is not UTF-8', fault?.remedy ?? 'Use UTF-8.')
 }
 
-/** Parses a JSON text, which may begin with a byte order mark. Throws 'body-not-json' if the text is not valid JSON. */
+/** The text may begin with a byte order mark. */
 export function parseJson(input: string, source: JsonSource): unknown {
   const text = input.charCodeAt(0) === 0xfeff ? input.replace(/^\ufeff+/, '') : input
   try {
@@ -47,10 +47,7 @@ export function parseJson(input: string, source: JsonSource): unknown {
   }
 }
 
-/**
- * Creates a 'body-not-json' error with a line and a column. `before` is the text that precedes the syntax error. Lines
- * and columns start at 1, and columns count characters.
- */
+/** `before` is the text that precedes the error. Lines and columns start at 1, and columns count characters. */
 function notJsonError(source: JsonSource, before: string, what: string, remedy: string): HeadraceError {
   let line = source.line ?? 1
   let column = 1

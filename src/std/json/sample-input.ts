@@ -4,7 +4,7 @@
  */
 type Schema = Readonly<Record<string, unknown>>
 
-/** The maximum nesting depth of a sample input. Values that are nested deeper become null. */
+/** Values that are nested deeper become null. */
 const depthMax = 5
 
 const samplesByFormat = new Map<unknown, string>([

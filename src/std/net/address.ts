@@ -6,7 +6,6 @@ export interface Address {
   readonly port: number
 }
 
-/** Formats an address as host:port. An IPv6 address is enclosed in brackets. */
 export const formatAddress = ({ host, port }: Address): string => `${host.includes(':') ? `[${host}]` : host}:${port}`
 
 /** Parses `host`, `host:port` or `[::1]:port`. Returns null for any other format. */

@@ -35,7 +35,7 @@ export async function freePort(): Promise<number> {
   throw new Error(`Found no free port of ${host} from ${portRange.from} to ${portRange.below - 1}.`)
 }
 
-/** Reserves the given port of 127.0.0.1. Returns false if it is already reserved or in use. */
+/** Returns false if the port is already reserved or in use. */
 export async function reservePort(port: number): Promise<boolean> {
   const reservation = createSocket('udp4').unref()
   let isReserved = false

@@ -4,10 +4,7 @@ import { singleValue } from './repeated-header.ts'
 /** Matches the four fields of the header: version, trace id, span id and flags. */
 const traceparentPattern = /^(?!ff)[\da-f]{2}-(?!0{32})[\da-f]{32}-(?!0{16})[\da-f]{16}-[\da-f]{2}$/
 
-/**
- * Returns the value of the `traceparent` header, which identifies the trace that a request belongs to. Returns
- * undefined if the header is missing or invalid.
- */
+/** Returns undefined if the header is missing or invalid. */
 export function parseTraceparent(header: unknown): string | undefined {
   if (typeof header !== 'string') return undefined
   const value = singleValue(header)

@@ -16,7 +16,7 @@ export function describeType(value: unknown): string {
   return `${/^[aeio]/i.test(type) ? 'an' : 'a'} ${type}`
 }
 
-/** Call this for a returned value that is refused. If it is a promise, nothing awaits it, and its rejection would terminate the process. */
+/** For a returned value that is refused. If it is a promise, nothing awaits it, and its rejection would terminate the process. */
 export function discardPromise(value: unknown): void {
   if (isThenable(value)) value.then(undefined, () => undefined)
 }

@@ -1,11 +1,12 @@
 /**
  * Validates the numeric options that a caller may set, and checks for unknown option names. Numeric options are
  * declared in tables, which define the type, default, allowed range and documentation of each option.
+ *
+ * Each check throws 'option-invalid', unless its comment names another code.
  */
 import { HeadraceError } from '../errors/errors.ts'
 import { findUnknownName, unknownNameMessage } from './option-names.ts'
 
-/** The default and the allowed range of a numeric option. */
 interface Bound {
   readonly default: number
   readonly min: number
@@ -23,10 +24,7 @@ export function numberOption(defaultValue: number, min: number, max: number, des
   return { default: defaultValue, min, max, about: description }
 }
 
-/**
- * Returns a validated value for every option in `table`. The value comes from `options`, or else from `defaults`, or
- * else from the table's own default. Throws 'option-invalid' if a value is not allowed.
- */
+/** Returns a value for every option in `table`: from `options`, or else from `defaults`, or else the table's own default. */
 export function checkBounds<Name extends string>(
   table: { readonly [K in Name]: Bound },
   options: { readonly [K in NoInfer<Name>]?: number | undefined },
@@ -43,28 +41,22 @@ export function checkBounds<Name extends string>(
   return Object.freeze(bounds)
 }
 
-/** Throws 'option-invalid' if the value of the option `low` is greater than the value of the option `high`. */
 export function checkOrder<Name extends string>(bounds: { readonly [K in Name]: number }, low: NoInfer<Name>, high: NoInfer<Name>): void {
   if (bounds[low] <= bounds[high]) return
   throw new HeadraceError('option-invalid', `${high} (${bounds[high]}) must be at least ${low} (${bounds[low]}).`)
 }
 
-/**
- * Throws 'option-unknown' for an unknown option name, and suggests the most similar known name. `accepted` may include
- * internal options, which are allowed but never suggested.
- */
+/** Throws 'option-unknown' with the most similar known name. `accepted` may add internal options, which are never suggested. */
 export function checkNames(owner: string, options: object, known: readonly string[], accepted: readonly string[] = known): void {
   const name = findUnknownName(options, accepted)
   if (name === undefined) return
   throw new HeadraceError('option-unknown', unknownNameMessage(owner, name, known), { details: { option: name, known } })
 }
 
-/** Throws 'option-invalid' unless `value` is an integer from `min` to `max`. The message names the option and its limits. */
 export function checkInteger(name: string, value: unknown, min: number, max: number): asserts value is number {
   if (!Number.isSafeInteger(value) || !isInRange(value, min, max)) throw outOfRangeError('whole number', name, value, min, max)
 }
 
-/** Like `checkInteger`, but allows fractional numbers. */
 function checkNumber(name: string, value: unknown, min: number, max: number): asserts value is number {
   if (!isInRange(value, min, max)) throw outOfRangeError('number', name, value, min, max)
 }
@@ -78,7 +70,6 @@ function outOfRangeError(kind: string, name: string, value: unknown, min: number
   })
 }
 
-/** Throws 'option-invalid' unless `value` is a boolean. */
 export function checkBoolean(name: string, value: unknown): asserts value is boolean {
   if (typeof value === 'boolean') return
   throw new HeadraceError('option-invalid', `${name} must be true or false, not ${typeof value}.`, { details: { option: name } })

@@ -5,29 +5,20 @@
 import { HeadraceError } from '../errors/errors.ts'
 import { escapeForDisplay } from '../text/escape.ts'
 
-/**
- * Describes a deprecated option. `now` is the name of the current option that receives its value. `idle` explains why
- * the deprecated option no longer has an effect.
- */
+/** `now` is the name of the current option that receives the value. `idle` explains why the option no longer has an effect. */
 export type OldOption = { readonly now: string; readonly idle?: string } | { readonly now?: undefined; readonly idle: string }
 export type OldOptions = Readonly<Record<string, OldOption>>
 
 const warned = new Set<string>()
 
-/**
- * Emits a deprecation warning, once per process for each message. A Node.js warning is visible even in a program
- * without a logger, and `--no-deprecation` silences it.
- */
+/** Warns once per process for each message. A Node.js warning is visible without a logger, and `--no-deprecation` silences it. */
 export function warnDeprecated(line: string): void {
   if (warned.has(line)) return
   warned.add(line)
   process.emitWarning(escapeForDisplay(line), { type: 'DeprecationWarning', code: 'HEADRACE_DEPRECATED' })
 }
 
-/**
- * Returns one message for each deprecated option that is set. `owner` is the text that follows the option name in the
- * message, for example 'of createQueue'.
- */
+/** Returns one message for each deprecated option that is set. `owner` follows the option's name, as in 'of createQueue'. */
 export function deprecationMessages(owner: string, input: object, old: OldOptions): string[] {
   return Object.entries(old)
     .filter(([name]) => valueIn(input, name) !== undefined)
@@ -39,10 +30,7 @@ function describeDeprecation({ now, idle }: OldOption): string {
   return now === undefined ? `no longer has any effect: ${idle}` : `is deprecated: ${idle}`
 }
 
-/**
- * Returns the options with every deprecated name replaced by its current name. Throws 'option-invalid' if a deprecated
- * option and its replacement have different values.
- */
+/** Throws 'option-invalid' if a deprecated option and its replacement have different values. */
 export function renameOldOptions<Options extends object>(owner: string, input: Options, old: OldOptions): Options {
   if (!Object.keys(old).some((name) => name in input)) return input
   const options = Object.fromEntries(Object.entries(input).filter(([name]) => !Object.hasOwn(old, name)))
@@ -58,23 +46,19 @@ export function renameOldOptions<Options extends object>(owner: string, input: O
   return options as Options
 }
 
-/** Like `renameOldOptions`, but also emits the deprecation warnings immediately. */
 export function renameOldOptionsWithWarning<Options extends object>(owner: string, input: Options, old: OldOptions): Options {
   const options = renameOldOptions(owner, input, old)
   if (options !== input) deprecationMessages(owner, input, old).forEach(warnDeprecated)
   return options
 }
 
-/** Returns the value of an option. An empty string counts as not set, because it may come from an empty environment variable. */
+/** An empty string counts as not set, because it may come from an empty environment variable. */
 function valueIn(input: object, name: string): unknown {
   const value = (input as Readonly<Record<string, unknown>>)[name] ?? ''
   return value === '' ? undefined : value
 }
 
-/**
- * Returns a copy of the object `now`, with the deprecated fields of `old` added. These fields are not enumerable, so
- * JSON serialization and comparisons see only the current fields.
- */
+/** Adds the fields of `old` to a copy of `now`. They are not enumerable, so JSON and comparisons see only the current fields. */
 export function withOldFields<Current extends object, Old extends object>(now: Current, old: Old): Current & Old {
   const fields = Object.entries(old).map(([name, value]: [string, unknown]) => [name, { value }] as const)
   return Object.defineProperties({ ...now }, Object.fromEntries(fields)) as Current & Old

@@ -4,16 +4,12 @@
  */
 import { nearestWord } from '../text/nearest-word.ts'
 
-/**
- * Returns the first own property name of `options` that is not in `known`. This check runs for every command, so it
- * avoids allocating an array of names.
- */
+/** This check runs for every command, so it avoids allocating an array of names. */
 export function findUnknownName(options: object, known: readonly string[]): string | undefined {
   for (const name in options) if (!known.includes(name) && Object.hasOwn(options, name)) return name
   return undefined
 }
 
-/** Builds the message for the error 'option-unknown'. The message suggests the most similar known option name. */
 export function unknownNameMessage(owner: string, name: string, known: readonly string[]): string {
   const suggestion = nearestWord(name, known)
   return `${owner} has no option '${name}'${suggestion === null ? '.' : `; did you mean '${suggestion}'?`} Known: ${known.join(', ')}.`

@@ -8,7 +8,7 @@ export const memoryBytes = (): number => Math.min(totalmem(), process.constraine
 /** Returns the free memory of the machine, or the memory left under the control group's limit if that is less. */
 export const freeMemoryBytes = (): number => Math.min(freemem(), process.availableMemory())
 
-/** Returns the used and free space of the disk that contains `path`. Blocks that are reserved for root count as neither used nor free. */
+/** Blocks that are reserved for root count as neither used nor free. */
 export function diskUsage(path: string): { readonly usedBytes: number; readonly freeBytes: number } {
   const { blocks, bfree, bavail, bsize } = statfsSync(path)
   return { usedBytes: (blocks - bfree) * bsize, freeBytes: bavail * bsize }

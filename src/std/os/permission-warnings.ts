@@ -10,10 +10,7 @@ import { escapeForDisplay } from '../text/escape.ts'
 const warnedPaths = new Set<string>()
 let isSuppressed = false
 
-/**
- * Emits a single warning that lists the world-accessible paths. Each path is reported only once per process. A Node.js
- * process warning is used, because it also works in a program that has no logger.
- */
+/** Reports each path only once per process. A process warning also works in a program that has no logger. */
 export function warnOfExposedFiles(paths: readonly string[]): void {
   const exposed = paths
     .filter(isWorldAccessible)
@@ -25,15 +22,12 @@ export function warnOfExposedFiles(paths: readonly string[]): void {
   process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_OPEN_FILES' })
 }
 
-/**
- * Turns off the permission warnings in this process. The node's first owner process has already warned about the files,
- * so other processes that open the same files call this function.
- */
+/** For the other processes of a node that open the same files, because the first owner process has already warned about them. */
 export function suppressPermissionWarnings(): void {
   isSuppressed = true
 }
 
-/** Returns advice on how to restrict access to the paths. The `chmod` command comes last in the text, so that it is easy to copy. */
+/** The `chmod` command comes last in the text, so that it is easy to copy. */
 export function restrictAccessAdvice(paths: readonly string[]): string {
   return `Restrict access (use o= instead of go= if a group shares the data): chmod go= ${paths.map(shellWord).join(' ')}`
 }

@@ -42,15 +42,12 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 const hasModes = process.platform !== 'win32'
 const [folderMode, fileMode] = [0o700, 0o600]
 const [setgid, sticky] = [0o2000, 0o1000]
-/** The maximum number of symbolic links to follow. Linux has the same limit. */
+/** Linux follows as many symbolic links. */
 const linksMax = 40
-/**
- * The Linux flag O_PATH. It returns a descriptor that refers to a file without opening the file, so closing the
- * descriptor releases no locks.
- */
+/** With the Linux flag O_PATH, a descriptor refers to a file without opening it, so closing the descriptor releases no locks. */
 const oPathFlag = 0o10000000
 
-/** Creates a private folder and any missing parent folders. The mode of an existing folder is not changed. */
+/** Also creates missing parent folders. The mode of an existing folder is not changed. */
 export function makeFolder(path: string): void {
   mkdirSync(path, { recursive: true, mode: folderMode })
 }
@@ -78,20 +75,14 @@ export function readPrivateFile(path: string): string | null {
   }
 }
 
-/**
- * Creates a temporary folder whose name begins with `prefix`. With `passable`, other users can reach an entry whose
- * name they know, but cannot list the folder.
- */
+/** With `passable`, other users can reach an entry whose name they know, but cannot list the folder. */
 export function makeTemporaryFolder(prefix: string, { passable = false } = {}): string {
   const folder = mkdtempSync(prefix)
   if (passable) chmodSync(folder, 0o711)
   return folder
 }
 
-/**
- * Creates a folder at a predictable path that another user could create first, for example in /tmp. Returns true only
- * if the folder is then private to the current user.
- */
+/** For a predictable path, as in /tmp, that another user could create first. Returns true only if the folder is then private. */
 export function claimFolder(path: string): boolean {
   attempt(() => makeFolder(path))
   const found = attempt(() => lstatSync(path))
@@ -114,7 +105,7 @@ export function createFile(path: string, ownerOf?: string): number {
   return file
 }
 
-/** Writes text to a new private file. An existing file is removed first, because its mode might not be private. */
+/** An existing file is removed first, because its mode might not be private. */
 export function writeFile(path: string, text: string, ownerOf?: string): void {
   rmSync(path, { force: true })
   writeAndClose(createFile(path, ownerOf), text)
@@ -129,8 +120,7 @@ export function publishFile(path: string, text: string): void {
   rmSync(fresh, { force: true })
   const file = createFile(fresh)
   const hasOwner = old !== undefined && succeeds(() => fchownSync(file, old.uid, old.gid))
-  // If the new file could not be given to the OS user who owned the old file, the old mode might lock out the program that reads
-  // the file. In that case, add the permissions 0644.
+  // If the new file could not be given to the owner of the old file, the old mode might lock out the program that reads the file.
   attempt(() => fchmodSync(file, ((old?.mode ?? 0) & 0o777) | (hasOwner ? 0 : 0o644)))
   writeAndClose(file, text)
   renameSync(fresh, path)
@@ -151,19 +141,13 @@ export function makeDatabaseFile(path: string): void {
   else if (!succeeds(() => linkEmptyFile(real))) attempt(() => closeSync(createFile(real)))
 }
 
-/**
- * Returns the file path of a `file:` URI, which SQLite accepts in place of a path. Returns undefined if SQLite would
- * not create a file for this URI.
- */
+/** SQLite accepts a `file:` URI in place of a path. Returns undefined if SQLite would not create a file for this URI. */
 function fileOfUri(uri: string): string | undefined {
   const url = new URL(uri, pathToFileURL('./'))
   return (url.searchParams.get('mode') ?? 'rwc') === 'rwc' && !url.searchParams.has('vfs') ? fileURLToPath(url) : undefined
 }
 
-/**
- * Creates an empty file under a temporary name, closes it, and then hard-links it to `path`. The descriptor must be
- * closed first, because another thread may open and lock the file as soon as `path` exists.
- */
+/** The file is closed before it is linked to `path`, because another thread may open and lock it as soon as `path` exists. */
 function linkEmptyFile(path: string): void {
   const folder = makeTemporaryFolder(join(dirname(path), '.headrace-'))
   try {
@@ -205,28 +189,21 @@ export function inheritPermissions(path: string, main?: string): void {
   attempt(() => setOwnerAndModeNoFollow(path, user, gid, writers))
 }
 
-/**
- * Sets a file's OS user, group and mode without following symbolic links. Any user who can write to the folder could
- * replace `path` with a link at any moment.
- */
+/** Any user who can write to the folder could replace `path` with a symbolic link at any moment. */
 function setOwnerAndModeNoFollow(path: string, uid: number, gid: number, mode: number): void {
   const file = process.platform === 'linux' ? openSync(path, oPathFlag | constants.O_NOFOLLOW) : null
   try {
     const found = file === null ? lstatSync(path) : fstatSync(file)
     if (found.isSymbolicLink() || !isOwn(found) || (!found.isDirectory() && found.nlink > 1)) return
     const [name, chown, chmod] = file === null ? [path, lchownSync, lchmodSync] : [`/proc/self/fd/${file}`, chownSync, chmodSync]
-    // If the file's group could not be set, drop the group permissions so that they do not apply to the wrong group. This is
-    // unnecessary if all users have access.
+    // If the group could not be set, its permissions would apply to the wrong group. Drop them, unless all users have access.
     chmod(name, succeeds(() => chown(name, uid, gid)) || mode & 0o007 ? mode : mode & 0o700)
   } finally {
     if (file !== null) closeSync(file)
   }
 }
 
-/**
- * Creates a folder that is accessible to the users who may write the file `main`. Returns false if the folder belongs
- * to a user who may not write `main`.
- */
+/** Creates a folder for the users who may write the file `main`. Returns false if the folder belongs to any other user. */
 export function makeFolderFor(path: string, main: string): boolean {
   makeFolder(path)
   const [{ uid }, owner] = [lstatSync(path), statOf(main)]
@@ -246,10 +223,7 @@ export function restrictAccess(path: string): void {
   if (folder !== path) restrictSqliteLogs(path)
 }
 
-/**
- * Returns true if every user can read or write the path. Group access and sticky folders such as /tmp do not count,
- * because they are assumed to be intentional.
- */
+/** Group access and sticky folders such as /tmp do not count, because they are assumed to be intentional. */
 export function isWorldAccessible(path: string): boolean {
   const mode = statOf(path)?.mode ?? 0
   return hasModes && (mode & 0o006) !== 0 && (mode & sticky) === 0

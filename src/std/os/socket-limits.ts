@@ -10,14 +10,14 @@ export const listenBacklog = 65_535
 /** The file descriptors that callers must leave for databases, for the node's other processes, and for the operator port. */
 export const reservedFiles = 200
 
-/** Returns this process's limit on open files, which may be `Infinity`, or null if it is unknown. */
+/** Returns null if the limit is unknown. The limit may be `Infinity`. */
 export function readOpenFilesLimit(limits: string | null = readOrNull('/proc/self/limits')): number | null {
   const soft = /^Max open files\s+(\d+|unlimited)/m.exec(limits ?? '')?.[1]
   if (soft === undefined) return null
   return soft === 'unlimited' ? Number.POSITIVE_INFINITY : Number(soft)
 }
 
-/** Returns the longest listen backlog that the system allows, or null if it is unknown. */
+/** Returns null if the limit is unknown. */
 export function readBacklogLimit(): number | null {
   return Number(readOrNull('/proc/sys/net/core/somaxconn')) || null
 }

@@ -1,6 +1,6 @@
 /** Formats numbers, sizes, durations and times for people. */
 
-/** The number formatter is created on first use, because creating the first formatter in a process takes about 20 ms. */
+/** Created on first use, because creating the first formatter in a process takes about 20 ms. */
 let integerFormat: Intl.NumberFormat | undefined
 
 /** Rounds to an integer and groups the digits: 12,345. */

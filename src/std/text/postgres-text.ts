@@ -59,7 +59,7 @@ function parseUnusualTimestamp(value: string): Date {
   throw new HeadraceError('sql-failed', `PostgreSQL returned the timestamp '${value}', which a Date cannot represent. Select it as text.`)
 }
 
-/** Converts a value to PostgreSQL's text format. If `keepsMicroseconds` is false, a date is written with milliseconds only. */
+/** If `keepsMicroseconds` is false, a date is written with milliseconds only. */
 export function postgresTextOf(value: SqlValue | undefined, column: string, keepsMicroseconds = true): string | null {
   switch (typeof value) {
     case 'string':
@@ -78,7 +78,7 @@ export function postgresTextOf(value: SqlValue | undefined, column: string, keep
   }
 }
 
-/** Formats a date as a PostgreSQL timestamp. Unlike ISO 8601, PostgreSQL accepts no plus or minus before the year, and has no year 0. */
+/** Unlike ISO 8601, PostgreSQL accepts no plus or minus before the year, and has no year 0. */
 function timestampText(date: Date, keepsMicroseconds: boolean): string {
   const [year, text] = [date.getUTCFullYear(), keepsMicroseconds ? preciseIsoText(date) : date.toISOString()]
   if (year >= 1 && year <= 9_999) return text

@@ -1,13 +1,13 @@
 /** The rules for the names of schemas, tables and columns that hold on every SQL engine. */
 import { isStorable } from './storable-text.ts'
 
-/** Returns true if `name` can be a quoted identifier. Control characters are refused, because catalogs print one definition per line. */
+/** Control characters are refused, because catalogs print one definition per line. */
 export const isQuotableName = (name: unknown): name is string =>
   typeof name === 'string' && name !== '' && isStorable(name) && !/\p{Cc}/u.test(name)
 
 /**
- * Returns true if `name` can be the name of a schema for Headrace's own tables. Such a name also appears inside string
- * literals and function bodies, so it may contain no quotes, backslashes or dollar signs.
+ * The name of Headrace's own schema also appears in string literals and function bodies, so it may contain no quotes,
+ * `\` or `$`.
  */
 export const isOwnSchemaName = (name: unknown): name is string =>
   typeof name === 'string' && /^[\p{L}\p{M}\p{N}_-]+(?: [\p{L}\p{M}\p{N}_-]+)*$/u.test(name)

@@ -3,10 +3,7 @@
  * example, they allow for a SELECT that writes by calling a function.
  */
 
-/**
- * Builds a pattern that matches any of the given words followed by an opening parenthesis. It does not match a
- * schema-qualified name, or the end of a longer name.
- */
+/** Matches any of the words before an opening parenthesis, but not a schema-qualified name or the end of a longer name. */
 export const functionCallPattern = (words: string): RegExp =>
   new RegExp(String.raw`\b(?<![$\u0080-\uffff]|\.\s*)(${words.split(/\s+/).join('|')})\s*\(`, 'gi')
 
@@ -16,7 +13,7 @@ const pureCalls = functionCallPattern(
   and or not on as where from using over cast by when then else having filter row_number rank array row substring concat string_agg array_agg distinct union select to_char`,
 )
 
-/** Returns true if the text of the statement shows that it only reads. If the text leaves any doubt, the statement counts as a write. */
+/** If the text leaves any doubt, the statement counts as a write. */
 export function isPlainRead(parts: readonly string[]): boolean {
   const text = parts.join('$')
   const statement = text.slice(firstWordIndex(text))
@@ -28,10 +25,7 @@ export function isPlainRead(parts: readonly string[]): boolean {
 export const callsUnknownFunction = (text: string): boolean =>
   /([\w"`\u0080-\uffff]\$*|\*\/|(--|#)[^\n]*\n)\s*\(/.test(text.replace(pureCalls, ''))
 
-/**
- * Returns the index of the first word of a statement, skipping whitespace, semicolons and comments. Block comments may
- * be nested, as in PostgreSQL.
- */
+/** Skips whitespace, semicolons and comments. Block comments may be nested, as in PostgreSQL. */
 export function firstWordIndex(text: string): number {
   let at = 0
   for (;;) {
