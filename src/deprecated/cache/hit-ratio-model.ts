@@ -100,10 +100,7 @@ export function predictCache(workload: Workload, plan: CachePlan): CachePredicti
   }
 }
 
-/**
- * Returns, for each group of keys, the fraction of time that a key is in the cache. Considers only eviction, and
- * ignores expiry and invalidation.
- */
+/** Returns the residency for each group of keys. Considers only eviction, and ignores expiry and invalidation. */
 export function residencyOf(ranks: readonly Rank[], keys: number, { capacity, policy }: Pick<CachePlan, 'capacity' | 'policy'>): number[] {
   if (capacity >= keys) return ranks.map(() => 1)
   return policy === 'lru' ? lruResidency(ranks, capacity) : s3FifoResidency(ranks, capacity)
@@ -129,12 +126,10 @@ function s3FifoResidency(ranks: readonly Rank[], capacity: number): number[] {
   const main = capacity - small
   let ghostTime = capacity
   let shares = { small: [] as number[], main: [] as number[] }
-  // The time that a key spends in S3-FIFO's ghost queue depends on its times in the small and main queues, so iterate. The value
-  // converges after a few iterations.
+  // T_g depends on T_s and T_m, so iterate. The value converges after a few iterations.
   for (let turn = 0; turn < 12; turn++) {
-    // Solve two nested equations for the times that a key spends in the small and main queues of S3-FIFO. For a given time in the
-    // main queue, find the time in the small queue that fills the small queue. Then find the time in the main queue that fills
-    // the main queue.
+    // Solve two nested equations. For a given T_m, find the T_s that fills the small queue. Then find the T_m that
+    // fills the main queue.
     const smallTimeFor = (mainTime: number): number => solve((time) => count(ranks, chain(ranks, time, ghostTime, mainTime).small), small)
     const mainTime = solve((time) => count(ranks, chain(ranks, smallTimeFor(time), ghostTime, time).main), main)
     const smallTime = smallTimeFor(mainTime)
@@ -146,10 +141,7 @@ function s3FifoResidency(ranks: readonly Rank[], capacity: number): number[] {
   return ranks.map((_, index) => (shares.small[index] as number) + (shares.main[index] as number))
 }
 
-/**
- * Returns, for each group of keys, the fractions of time that a key spends in the small and main queues of S3-FIFO.
- * Also returns how often the key enters the ghost queue, per request to the whole cache.
- */
+/** Returns each group's residencies in the small and main queues, and how often a key enters the ghost queue per request. */
 function chain(
   ranks: readonly Rank[],
   smallTime: number,
@@ -161,11 +153,11 @@ function chain(
   const ghostRate: number[] = []
   for (const { probability } of ranks) {
     const inSmall = probability * smallTime
-    // The probability that the key is not requested again while it is in the small queue of the S3-FIFO cache.
+    // The probability that the key is not requested again while it is in the small queue.
     const toGhost = Math.exp(-inSmall)
     const fromGhost = -Math.expm1(-probability * ghostTime)
     const mainStay = mainLaps(probability * mainTime) * mainTime
-    // A key's cycle through the S3-FIFO queues begins with a cache miss, which puts the key into the small queue.
+    // A key's cycle begins with a miss, which puts the key into the small queue.
     const toMain = 1 - toGhost + toGhost * fromGhost
     const ghostStay = toGhost * (fromGhost / probability)
     const round = 1 / probability + smallTime + ghostStay + toMain * mainStay
@@ -176,30 +168,24 @@ function chain(
   return { small, main, ghostRate }
 }
 
-/**
- * Returns the mean number of passes (laps) that a cache key makes through the main queue of the S3-FIFO eviction policy
- * before it is evicted. `hits` is the mean number of requests for the key per lap.
- */
+/** Returns the mean number of laps before a key is evicted. `hits` is the mean number of requests for the key per lap. */
 function mainLaps(hits: number): number {
-  // In S3-FIFO, each key has a counter from 0 to 3, and each hit increments it. When the key reaches the end of the main queue,
-  // it is evicted if the counter is 0. Otherwise the counter is decremented, and the key starts another lap through the queue.
+  // Each hit increments the key's counter.
   const none = Math.exp(-hits)
   const one = none * hits
   const two = (one * hits) / 2
   if (none < 1e-12) return 1e12
-  // Let laps(c) be the expected number of a cache key's remaining passes (laps) through S3-FIFO's main queue if its hit counter
-  // is c at the start of a lap. `one`, `two` and `more` are the probabilities of that many hits in a lap. A lap that starts with
-  // c = 0 and has no hits is the last. So laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and similarly for c = 1 and c =
-  // 2. The matrix below holds these three equations.
+  // Let laps(c) be the expected number of remaining laps if the counter is c at the start of a lap. `one`, `two` and
+  // `more` are the probabilities of that many hits in a lap. A lap that starts with c = 0 and has no hits is the last.
+  // So laps(0) = 1 + one·laps(0) + two·laps(1) + more·laps(2), and similarly for c = 1 and c = 2. The matrix below
+  // holds these three equations.
   const more = 1 - none - one - two
   const a = [
     [1 - one, -two, -more],
     [-none, 1 - one, -(1 - none - one)],
     [0, -none, 1 - (1 - none)],
   ] as const
-  // Solve the linear system with Cramer's rule. The result, laps(0), is the expected number of passes that a cache key makes
-  // through the main queue of the S3-FIFO eviction policy, starting with a hit counter of 0. The right-hand side of each equation
-  // is 1.
+  // Solve for laps(0) with Cramer's rule. The right-hand side of each equation is 1.
   const [[a00, a01, a02], [a10, a11, a12], [a20, a21, a22]] = a
   const determinant = a00 * (a11 * a22 - a12 * a21) - a01 * (a10 * a22 - a12 * a20) + a02 * (a10 * a21 - a11 * a20)
   const first = a11 * a22 - a12 * a21 - a01 * (a22 - a12) + a02 * (a21 - a11)
@@ -224,10 +210,7 @@ function count(ranks: readonly Rank[], shares: readonly number[]): number {
   return sum
 }
 
-/**
- * Approximates a Zipf distribution with a small number of groups. Each of the most popular keys is a separate group.
- * The remaining keys form increasingly large groups with nearly equal probabilities.
- */
+/** Each of the most popular keys is a group. The other keys form increasingly large groups with nearly equal probabilities. */
 function zipfRanks(keys: number, exponent: number): Rank[] {
   const weights: { weight: number; keys: number }[] = []
   let total = 0

@@ -21,7 +21,7 @@ export interface CacheRun {
 /** @deprecated This type is used only by `predictCacheRun`, which is deprecated. */
 export interface CacheRunPrediction extends models.CachePrediction {}
 
-/** Keys are grouped by their read count to estimate how long they stay cached. The read counts of adjacent groups differ by this factor. */
+/** Keys are grouped by their read count. The read counts of adjacent groups differ by this factor. */
 const groupGrowth = 1.02
 
 /**
@@ -39,7 +39,7 @@ export function predictCacheRun(run: CacheRun, plan: CachePlan): CacheRunPredict
   return models.predictCache({ ...run, ...plan, loadMs, warmShare }, (requested) => residencyByReads(requested, plan))
 }
 
-/** Returns a function that maps a key's read count to the fraction of time that the key stays in the cache, considering only eviction. */
+/** Returns a function that maps a key's read count to its residency (see `hit-ratio-model.ts`), considering only eviction. */
 function residencyByReads(keys: readonly DrawnKey[], plan: CachePlan): (reads: number) => number {
   if (plan.capacity >= keys.length) return () => 1
   const groupOf = (reads: number): number => Math.round(Math.log(reads) / Math.log(groupGrowth))

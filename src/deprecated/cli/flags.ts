@@ -13,8 +13,8 @@ export function addOldFlags(command: Command, parse: (text: string) => number): 
 }
 
 /**
- * Returns the flags with deprecated names replaced by the current names. A flag takes precedence over the environment,
- * so if a flag sets a limit, that limit's deprecated variable is deleted from `environment`. Throws 'option-invalid'.
+ * A flag takes precedence over the environment, so if a flag sets a limit, that limit's deprecated variable is deleted
+ * from `environment`. Throws 'option-invalid'.
  */
 export function withoutOldFlags<Flags extends object>(parsedFlags: Flags, environment: NodeJS.ProcessEnv): Flags {
   const asTyped = Object.fromEntries(Object.entries(parsedFlags).map(([name, value]) => [flagName(name), value]))

@@ -18,7 +18,7 @@ export function addOldLoadFlags(command: Command): void {
   for (const flags of ['--prefer <value>', '--tenant <name>']) command.addOption(new Option(flags).hideHelp())
 }
 
-/** Converts the deprecated `--prefer` flag and input templates to their current form, and emits a deprecation warning for each. */
+/** Converts `--prefer` and input templates to their current form, and emits a warning for each. */
 export function withoutOldLoadFlags<Flags extends ReplacedFlags>(parsedFlags: Flags): Flags {
   const flags = { ...parsedFlags }
   if (parsedFlags.prefer !== undefined) {

@@ -9,9 +9,8 @@
  */
 
 /**
- * Returns the JavaScript expression for a template, or null if the text is not a template. A template is valid JSON in
- * which every `{ … }` placeholder is a valid expression, and at least one placeholder varies between requests. Any
- * other JSON is a literal input.
+ * Returns null if the text is not a template. A template is valid JSON in which every `{ … }` placeholder is a valid
+ * expression, and at least one placeholder varies between requests. Any other JSON is a literal input.
  */
 export function templateAsExpression(template: string): string | null {
   const sources: string[] = []
@@ -52,8 +51,8 @@ const calls: Readonly<Record<string, (values: readonly string[]) => string>> = {
 }
 
 /**
- * Translates one template placeholder into JavaScript. Throws a SyntaxError unless the placeholder is arithmetic on
- * `i`, numbers, single-quoted strings and the functions in `calls`.
+ * Throws a SyntaxError unless the placeholder is arithmetic on `i`, numbers, single-quoted strings and the functions in
+ * `calls`.
  */
 function expressionOf(source: string): string {
   const tokens: string[] = source.match(/\d+(?:\.\d+)?|'[^']*'|[A-Za-z]+|\S/g) ?? []

@@ -50,8 +50,7 @@ export class EnqueuedReceipt<Result, Code extends string> {
     const { command, input, tenant, caller } = this.#message
     const checked = validateCommand(commands, options, this.#message)
     if (!(checked instanceof Promise)) return checked.key
-    // This getter cannot await an asynchronous schema. The input has already passed validation, so compute the command's key from
-    // the raw input instead of the schema's output.
+    // This getter cannot await an asynchronous schema. The input has passed validation, so compute the key from the raw input.
     checked.catch(() => undefined)
     return keyOf(requireCommand(commands, command), JSON.parse(input), { tenant, caller: caller === '' ? undefined : JSON.parse(caller) })
   }
@@ -66,7 +65,6 @@ export class EnqueuedReceipt<Result, Code extends string> {
 /** Keeps only the status and the body of an outcome. An owner that runs in the same process returns additional fields. */
 const toStoredOutcome = ({ status, body }: Settled): Settled => ({ status, body })
 
-/** Returns a lazy promise that calls `load` to fetch the outcome when the promise is first awaited. */
 function lazyOutcome(load: () => Promise<Settled>): Promise<Settled> {
   let loading: Promise<Settled> | undefined
   const promise = (): Promise<Settled> => (loading ??= load().then(toStoredOutcome))
@@ -105,9 +103,8 @@ export function gatewayOf(definition: Definition, link: Link): Gateway {
 }
 
 /**
- * Submits a command and returns a `Receipt`, an object through which the caller can wait for the command. Rejects if
- * the owner refuses the command immediately. If the owner refuses the command later, that object's `outcome` and
- * `durable()` reject instead.
+ * Rejects if the owner refuses the command immediately. After a later refusal, the receipt's `outcome` and `durable()`
+ * reject.
  */
 async function receiptOf(message: CommandMessage, definition: Definition, link: Link): Promise<Receipt> {
   const { key } = await validateCommand(definition.commands, definition.options, message)

@@ -12,10 +12,7 @@ export interface OldCapabilities {
   readonly stablePositions?: boolean
 }
 
-/**
- * Adds the deprecated capability flags of a queue engine. `stablePositions` (a message keeps its position) is copied
- * from `dedupes` (the engine deduplicates by message id), because the same engines have both properties.
- */
+/** `stablePositions` is copied from `dedupes`, because the same engines have both properties. */
 export function withOldCapabilities<Now extends { readonly dedupes: boolean }>(now: Now): Now & OldCapabilities {
   return Object.freeze(withOldFields(now, { leases: true, delays: true, gaps: true, stablePositions: now.dedupes }))
 }

@@ -6,7 +6,6 @@
 import type { Delivery, PublishOptions } from '../../components/queue/message.ts'
 import { consumerLimitTable } from '../../components/queue/options.ts'
 
-/** The subset of the queue API that `Companion` uses to drain the deprecated second queue for delayed messages. */
 interface Queue {
   readonly producer: { publish(topic: string, message: unknown, options: PublishOptions): Promise<unknown> }
   readonly consumer: {
@@ -27,9 +26,8 @@ export class Companion {
   }
 
   /**
-   * Starts forwarding the topic's messages from the deprecated second queue for delayed messages to the main queue,
-   * unless forwarding is already running. If an earlier call is still trying to start forwarding, waits for it. Tries
-   * again if that call started nothing, because the topic may have been created since.
+   * Starts forwarding the topic's messages, unless that is already running. Waits for an earlier call that is still
+   * starting. Tries again if that call started nothing, because the topic may have been created since.
    */
   async relay(topic: string): Promise<void> {
     const previous = this.#relays.get(topic)?.catch(() => false) ?? Promise.resolve(false)
@@ -38,10 +36,7 @@ export class Companion {
     await started
   }
 
-  /**
-   * Starts the consumer that forwards the topic's messages from the companion (the deprecated second queue for delayed
-   * messages) to the main queue. Returns false if the companion has no such topic.
-   */
+  /** Returns false if the companion has no such topic. */
   async #start(topic: string): Promise<boolean> {
     if (!(await this.#companion.topics()).includes(topic)) return false
     const forward = ({ value, key, id, headers }: Delivery): unknown => this.#queue.producer.publish(topic, value, { key, id, headers })

@@ -102,11 +102,7 @@ export function predictQueue(input: QueueModelInput): QueuePrediction {
   }
 }
 
-/**
- * Returns the probability that an arriving message finds all servers busy (Erlang C). `offered` is λ/μ, the mean number
- * of busy servers. The result is derived from the Erlang B recurrence, which does not overflow for any number of
- * servers.
- */
+/** `offered` is λ/μ. The result is derived from the Erlang B recurrence, which does not overflow for any number of servers. */
 function erlangC(servers: number, offered: number): number {
   if (offered === 0) return 0
   let b = 1

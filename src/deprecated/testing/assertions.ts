@@ -4,7 +4,7 @@ import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 
-/** How long a test waits for an expected event, in milliseconds. This limit only ends a failing test. */
+/** How long a test waits for an expected event. This limit only ends a failing test. */
 export const waitMs = 60_000
 
 /** Polls `condition` until it is true. After `waitMs`, fails with a message that includes `what`. */

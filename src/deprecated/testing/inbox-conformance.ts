@@ -106,8 +106,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       await createInbox({ engine, transact: theirs }).once(add('2'))(delivery({ topic, id: '2', epoch: 11 }))
       await assert.rejects(old.once(add('3'))(delivery({ topic, id: '3', epoch: 10 })), isFenced)
       assert.equal(await count(theirs, `${topic}:3`), 0)
-      // A consumer with an old epoch must be refused even if it has only just started. Its inbox (the object that deduplicates
-      // its messages) is then new, and has not yet handled any message of the partition.
+      // An old epoch must be refused even by a new inbox, which has not yet handled any message of the partition.
       await assert.rejects(createInbox({ engine, transact: mine }).once(add('4'))(delivery({ topic, id: '4', epoch: 9 })), isFenced)
       assert.equal(await count(theirs, `${topic}:4`), 0)
     })
@@ -142,9 +141,8 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         await gate.promise
         return inbox.fresh(database, [delivery({ topic, partition: 1, id: 'b', epoch: 1 })])
       })
-      // If the database runs one write transaction at a time, the following inbox calls run in the order in which they are
-      // started. If it runs them concurrently, the later call with epoch 2 may run first. The call with epoch 1 on the same
-      // partition is then refused for its older epoch.
+      // If the database runs one write transaction at a time, these calls run in order. Otherwise the call with epoch 2
+      // may run first, and the call with epoch 1 is then refused.
       const last = once(delivery({ topic, id: 'c', epoch: 1 })).catch((error: unknown) => assert.ok(isFenced(error)))
       await new Promise(setImmediate)
       const others = [once(delivery({ topic, partition: 1, id: 'd', epoch: 1 })), once(delivery({ topic, id: 'e', epoch: 2 }))]
@@ -178,8 +176,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         const consumers = [harness.transact(), harness.transact()].map((transact) =>
           createInbox({
             engine,
-            // Delay the inserts, so that both of the test's consumers check the inbox (the table of processed message ids) before
-            // either of them records the message there.
+            // Delay the inserts, so that both consumers check the inbox before either of them records the message.
             transact: (run) =>
               transact(async (database) => {
                 const insertMany: typeof database.insertMany = async (...args) => {

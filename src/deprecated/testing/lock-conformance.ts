@@ -39,10 +39,7 @@ const hangMs = 120_000
 let keys = 0
 const newKey = (): string => `conformance:${process.pid}:${Date.now().toString(36)}:${keys++}`
 
-/**
- * A minimal lock client that calls the engine directly. It generates an id for each acquisition, and records the grants
- * that the engine pushes to it.
- */
+/** Calls the engine directly. It generates an id for each acquisition, and records the grants that the engine pushes. */
 class Client {
   readonly engine: LockEngine
   readonly #pushes = new Map<string, Deferred<number>>()
@@ -485,8 +482,7 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
     it('breaks a lock by force: notifies the holder, and grants the lock to the next waiter with a higher token', 2, async (...all) => {
       const [a, b] = all as Two
       const key = newKey()
-      // A client is notified of a broken lock only if it listens for that key. A client listens once it has waited for the key,
-      // so client `a` first has to wait for the lock.
+      // A client is notified of a broken lock only if it listens for that key, which it does once it has waited for the key.
       const first = await b.hold(key)
       const id = await a.queue(key)
       await b.engine.release(key, first.id)
@@ -504,7 +500,6 @@ export function lockConformance(runner: TestRunner, name: string, harness: LockH
   })
 }
 
-/** Defines the tests of `createLocks` running on the lock engine under test. */
 function createLocksConformance(runner: TestRunner, harness: LockHarness): void {
   const it = (title: string, clients: number, run: (engines: readonly LockEngine[]) => Promise<void>): void =>
     runner.it(title, async () => {
@@ -635,10 +630,7 @@ function createLocksConformance(runner: TestRunner, harness: LockHarness): void 
   })
 }
 
-/**
- * Waits until a queued acquisition is granted, and returns its fencing token. Like the waiters of `createLocks`, it
- * repeats the request whenever the blocking lease should have expired.
- */
+/** Like a waiter of `createLocks`, repeats the request whenever the blocking lease should have expired. */
 async function untilGranted(client: Client, key: string, id: string): Promise<number> {
   for (;;) {
     const push = client.granted(id)
@@ -654,7 +646,7 @@ const queued = (locks: { readonly counts: { readonly waiting: number } }, waitin
 
 const unlessHanging = <T>(work: Promise<T>, failure: string): Promise<T> => withTimeout(work, hangMs, () => assert.fail(failure))
 
-/** Polls until the condition is true. Used for changes that emit no event. */
+/** For changes that emit no event. */
 async function until(condition: () => Promise<boolean>): Promise<void> {
   const deadline = performance.now() + longMs
   while (!(await condition())) {

@@ -349,8 +349,7 @@ export function sagaLogConformance({ describe, it }: SagaLogRunner, engine: stri
 async function claimAll(log: SagaLog, name: string): Promise<StoredRun[]> {
   const owner = uniqueId('claimer')
   const claimed: StoredRun[] = []
-  // An attempt to claim runs can return nothing because it lost a race with another client. Retry, as the orchestrator would at
-  // its next poll.
+  // A claim can return nothing because it lost a race with another client. Retry, as the orchestrator would at its next poll.
   for (let empty = 0; empty < 3;) {
     const runs = await log.claim({ owner, from: [''], names: [name], limit: 3 })
     claimed.push(...runs)

@@ -159,7 +159,7 @@ export class TcpProxy {
         target.pause()
         continue
       }
-      // While the proxy holds back the traffic in one direction, it does not forward the closing of a connection in that direction either.
+      // While traffic is held back in one direction, the closing of a connection is not forwarded in that direction either.
       if ((client.destroyed && (target.destroyed || !this.#isHeld(pair, 'up'))) || (target.destroyed && !this.#isHeld(pair, 'down'))) {
         this.#pairs.delete(pair)
         client.destroy()
