@@ -67,14 +67,13 @@ const program = new Command()
   .version(version, '-V, --version', 'print the version')
   .helpOption('-h, --help', 'show this help')
   .option('--json', 'print JSON to stdout and human-readable text to stderr')
-  // By default, Commander does not wrap descriptions that have fewer than 40 columns available. The longest commands leave only
-  // 38 of 80 columns.
+  // By default, Commander does not wrap a description with fewer than 40 columns. The longest commands leave only 38 of 80.
   .configureHelp({ minWidthToWrap: 30 })
   .addHelpText('after', help)
   .exitOverride()
   .configureOutput({ outputError: () => {} })
 
-// Load only the requested subcommand. All subcommands are needed only to print the help, or to suggest a correction for a mistyped name.
+// All subcommands are needed only to print the help, or to suggest a correction for a mistyped name.
 const needed = Object.entries(commands).filter(([name]) => name === commandName || !Object.hasOwn(commands, commandName))
 for (const add of await Promise.all(needed.map(([, load]) => load()))) add(program)
 
@@ -106,10 +105,7 @@ function commandPath(): string {
   return path
 }
 
-/**
- * Returns the command-line arguments with `--` inserted before the program file of `headrace run`. Later options, such
- * as `--json` and `--version`, then go to the program instead of Headrace.
- */
+/** Inserts `--` before the file of `headrace run`, so that later options, such as `--json`, go to the user's program. */
 function withProgramArguments(args: readonly string[]): string[] {
   const [command, file] = args.flatMap((word, at) => (word.startsWith('-') ? [] : [at]))
   if (command === undefined || file === undefined || args[command] !== 'run' || args.slice(0, file).includes('--')) return [...args]

@@ -50,10 +50,7 @@ export function serverMissing(kind: keyof typeof programPackages): string | null
   return reason === null ? null : skipped(reason)
 }
 
-/**
- * Returns a message that names a missing program of this server and the package to install. Returns null if all its
- * programs are installed.
- */
+/** Returns a message that names a missing program and the package to install, or null if all programs are installed. */
 export function programMissing(kind: keyof typeof programPackages): string | null {
   // HEADRACE_MYSQLD explicitly selects a MySQL program. If that program is missing, its tests must fail instead of being skipped.
   if (kind === 'mariadb' && mysqld() !== null) return null
@@ -63,7 +60,7 @@ export function programMissing(kind: keyof typeof programPackages): string | nul
   return `${absent[0]} not found; on Debian: apt-get install ${debianPackage}`
 }
 
-/** Returns the full path of a program, or null if it is not found. Searches PATH and the folders in which Debian installs servers. */
+/** Searches PATH and the folders in which Debian installs servers. */
 export function findProgram(program: string): string | null {
   const folders = [...(process.env['PATH'] ?? '').split(delimiter), '/usr/sbin', ...postgresFolders()]
   for (const folder of folders) {
@@ -73,7 +70,7 @@ export function findProgram(program: string): string | null {
       accessSync(path, constants.X_OK)
       return path
     } catch {
-      // The program is not in this folder. Continue with the next folder.
+      // Try the next folder.
     }
   }
   return null
@@ -85,10 +82,7 @@ export function programPath(program: string): string {
   return path
 }
 
-/**
- * Returns the folders of the installed PostgreSQL versions, newest first. Debian installs `initdb` and `postgres`
- * outside PATH, in one folder per version.
- */
+/** Debian installs `initdb` and `postgres` outside PATH, in one folder per version. The newest version comes first. */
 function postgresFolders(): string[] {
   const root = '/usr/lib/postgresql'
   try {

@@ -16,26 +16,19 @@ import type { OsUser } from './server-process.ts'
 const run = promisify(execFile)
 
 export interface DataTemplate {
-  /**
-   * The folder of the templates, which are initialised data folders that new database servers copy. If it is undefined,
-   * every server initialises its own data.
-   */
+  /** The folder of the templates. If it is undefined, every server initialises its own data. */
   readonly folder: string | undefined
-  /** The database server's executable. Each build of the executable has its own template for new data folders. */
+  /** Each build of the server's executable has its own template. */
   readonly program: string
-  /** The settings that determine the initial content of a database server's data folder, apart from the server program itself. */
+  /** The other settings that determine the initial content of the data folder. */
   readonly inputs: readonly string[]
-  /** Initialises the empty data folder. */
   initialise(): Promise<unknown>
 }
 
-/**
- * Returns the folder that stores initialised data folders as templates for new database servers. The path comes from an
- * environment variable that only Headrace's own tests set, so `headrace demo` leaves no templates on a user's machine.
- */
+/** Only Headrace's own tests set this variable, so `headrace demo` leaves no templates on a user's machine. */
 export const templatesFolder = (): string | undefined => process.env['TEST_SERVER_TEMPLATES'] || undefined
 
-/** Fills the empty data folder of a new database server. `owner` is the operating system user that the server runs as. */
+/** `data` must be empty. `owner` is the operating system user that the server runs as. */
 export async function fillDataFolder(data: string, template: DataTemplate, owner: OsUser = {}): Promise<void> {
   const path = templatePath(template)
   if (path !== null && existsSync(path)) {
@@ -43,11 +36,9 @@ export async function fillDataFolder(data: string, template: DataTemplate, owner
     if (owner.uid !== undefined) await run('chown', ['-R', `${owner.uid}:${owner.gid}`, data])
     return
   }
-  // Initialise the server's own data folder, and then save a copy of it as a template for later servers. The template is not
-  // initialised directly, because the server's OS user may have no access to the folder of templates.
+  // The template is not initialised directly, because the server's user may have no access to the folder of templates.
   await template.initialise()
-  // Ignore a failure to save the template, because the server works without it. Saving fails if the folder is read-only, or if
-  // another process saved the same template first.
+  // The server works without a template. Saving fails if the folder is read-only, or if another process was first.
   if (path !== null) await saveTemplate(data, path).catch(() => {})
 }
 

@@ -11,7 +11,7 @@ import { partitionHash } from '../../std/hash.ts'
 import { retry } from '../../std/async/retry.ts'
 
 const timeoutMs = 10_000
-/** How long to keep retrying while a broker is unavailable, in milliseconds. */
+/** How long to keep retrying while a broker is unavailable. */
 const maxElapsedMs = 120_000
 const errorContext = { description: 'take the messages of a test', privileges: 'all' }
 
@@ -49,7 +49,7 @@ export class KafkaProducer {
     })
   }
 
-  /** Sends the messages, and resolves when all replicas have stored them. The messages for one partition must fit into one Kafka batch. */
+  /** Resolves when all replicas have stored the messages. The messages for one partition must fit into one Kafka batch. */
   send(topic: string, messages: readonly PlainMessage[]): Promise<void> {
     return this.#retry(topic, async () => {
       const partitions = await this.#partitionsOf(topic)

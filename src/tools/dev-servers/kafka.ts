@@ -11,10 +11,7 @@ import { programPath } from './binaries.ts'
 import { classPath, javaMissing, quickStartJvmArgs } from './maven.ts'
 import { type Server, startServer } from './server-process.ts'
 
-/**
- * The Maven artifacts of the Kafka broker. Do not upgrade to 4.3 or 4.4: in those versions, a broker restart may leave
- * a transaction hanging (KAFKA-20734).
- */
+/** Do not upgrade to Kafka 4.3 or 4.4: in those versions, a broker restart may leave a transaction hanging (KAFKA-20734). */
 export const kafkaArtifacts: readonly string[] = [
   'org.apache.kafka:kafka_2.13:4.2.2',
   'org.apache.logging.log4j:log4j-core:2.25.5',
@@ -127,7 +124,7 @@ function brokerSettings(id: number, port: number, controllers: readonly number[]
     'transaction.abort.timed.out.transaction.cleanup.interval.ms': 1_000,
     'group.initial.rebalance.delay.ms': 0,
     'log.cleaner.dedupe.buffer.size': 8 * 1024 ** 2,
-    // A killed broker can rejoin the cluster only after its session has expired. Shorten the session, which lasts 9 seconds by default.
+    // A killed broker can rejoin the cluster only after its session has expired, which takes 9 seconds by default.
     'broker.heartbeat.interval.ms': 500,
     'broker.session.timeout.ms': 3_000,
   }

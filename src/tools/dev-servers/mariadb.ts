@@ -33,7 +33,7 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
     async prepare(directory) {
       const data = join(directory, 'data')
       mkdirSync(data)
-      // Each server needs a separate temporary folder. A starting server deletes the temporary tables of all servers that share its folder.
+      // A starting server deletes the temporary tables of all servers that share its temporary folder.
       const tmp = join(directory, 'tmp')
       mkdirSync(tmp)
       if (mysql !== null) await copyMysqlData(mysql, data, asRoot)
@@ -71,8 +71,7 @@ export function startMariadb(options: MariadbServerOptions = {}): Promise<Server
 }
 
 function fillMariadbData(data: string, tmp: string, asRoot: readonly string[]): Promise<void> {
-  // A small InnoDB redo log makes the template of the data folder quick to copy. The server resizes the log to its configured
-  // size when it starts.
+  // A small redo log makes the template quick to copy. The server resizes the log to its configured size when it starts.
   const args = ['--auth-root-authentication-method=normal', '--skip-test-db', '--innodb-log-file-size=4M', ...asRoot]
   return fillDataFolder(data, {
     folder: templatesFolder(),

@@ -19,10 +19,7 @@ export const quickStartJvmArgs: readonly string[] = ['-XX:TieredStopAtLevel=1', 
 const jarsFolder = (artifacts: readonly string[]): string =>
   join(testCacheFolder(), `jars-${createHash('sha256').update(artifacts.join()).digest('hex').slice(0, 16)}`)
 
-/**
- * Returns a description of the missing prerequisite (Java or Maven), or null if the given Maven artifacts (JAR files)
- * can run on this machine. Does not check whether the Maven registry has the artifacts.
- */
+/** Says whether Java or Maven is missing, or returns null. Does not check whether the registry has the artifacts. */
 export function javaMissing(artifacts: readonly string[]): string | null {
   const java = findProgram('java')
   if (java === null) return programMissing('java')
@@ -32,7 +29,7 @@ export function javaMissing(artifacts: readonly string[]): string | null {
   return existsSync(jarsFolder(artifacts)) ? null : programMissing('maven')
 }
 
-/** Returns the class path for the artifacts (`group:name:version`) and all their dependencies. Downloads them if they are not cached. */
+/** Includes the dependencies of the artifacts (`group:name:version`). Downloads the files that are not cached. */
 export async function classPath(artifacts: readonly string[]): Promise<string> {
   const folder = jarsFolder(artifacts)
   if (!existsSync(folder)) await fetchJars(artifacts, folder)

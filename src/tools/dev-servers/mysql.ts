@@ -14,10 +14,7 @@ import { fillDataFolder } from './data-template.ts'
 /** Returns the path of the MySQL binary that tests start instead of MariaDB, or null if tests use MariaDB. */
 export const mysqld = (): string | null => process.env['HEADRACE_MYSQLD'] || null
 
-/**
- * Returns a suffix for the name of a test that works only on MariaDB or only on MySQL. The suffix is empty if that
- * server is in use, and otherwise explains why the test is skipped.
- */
+/** Returns a suffix for the name of a test that needs this server. It says why the test is skipped, or is empty. */
 export const onlyOn = (server: 'MariaDB' | 'MySQL'): string =>
   (server === 'MySQL') === (mysqld() !== null) ? '' : ` (skipped: only on ${server})`
 
@@ -30,10 +27,7 @@ export const mysqldArgs: readonly string[] = [
   '--loose-innodb-redo-log-capacity=8M',
 ]
 
-/**
- * Fills the data folder `data` for a new MySQL server from a template. `args` are passed to `program` if the template
- * must be initialised first.
- */
+/** `args` are passed to `program` if the template must be initialised first. */
 export function copyMysqlData(program: string, data: string, args: readonly string[]): Promise<void> {
   const inputs = [...mysqldArgs, ...args]
   return fillDataFolder(data, {

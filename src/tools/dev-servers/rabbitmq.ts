@@ -136,11 +136,11 @@ function configure(directory: string, { settings = {}, virtualHosts = [] }: Rabb
 function environmentVariables(directory: string, epmdPort: number): string[] {
   return [
     `HOME=${directory}`,
-    // A server that is killed during startup writes a crash dump. By default, the dump would go into the working directory of the tests.
+    // A server that is killed during startup writes a crash dump, by default into the working directory of the tests.
     `ERL_CRASH_DUMP=${join(directory, 'erl_crash.dump')}`,
     `ERL_EPMD_PORT=${epmdPort}`,
     'ERL_EPMD_ADDRESS=127.0.0.1',
-    // The node name includes the port of the Erlang name service (epmd), which makes the name unique on this machine.
+    // The port of epmd makes the node name unique on this machine.
     `RABBITMQ_NODENAME=headrace${epmdPort}@localhost`,
     `RABBITMQ_CONF_ENV_FILE=${join(directory, 'env.conf')}`,
     `RABBITMQ_CONFIG_FILE=${join(directory, 'rabbitmq.conf')}`,
@@ -156,10 +156,7 @@ function environmentVariables(directory: string, epmdPort: number): string[] {
   ]
 }
 
-/**
- * Returns the path of RabbitMQ's original script. On Debian, the script on PATH is a wrapper that enforces the user and
- * the folders of the system service. The original is in `/usr/lib/rabbitmq/bin`.
- */
+/** On Debian, the script on PATH is a wrapper that enforces the user and the folders of the system service. */
 function unwrappedScriptPath(name: 'rabbitmq-server' | 'rabbitmqctl'): string {
   const found = programPath(name)
   const debian = join('/usr/lib/rabbitmq/bin', name)

@@ -37,7 +37,6 @@ function send(line: string): void {
   shell.stdin?.write(`${line}\n`)
 }
 
-/** Registers a process to be killed when the current process exits, unless `cancelKillAtExit` is called first. */
 export function killAtExit(pid: number): void {
   send(`pid ${pid}`)
 }
@@ -46,7 +45,6 @@ export function cancelKillAtExit(pid: number): void {
   send(`gone ${pid}`)
 }
 
-/** Registers a folder to be deleted when the current process exits. */
 export function removeAtExit(path: string): void {
   send(`folder ${path}`)
 }

@@ -65,9 +65,9 @@ export interface ServerSpec {
   readonly readyLine: RegExp | null
   probe?(port: number): Promise<boolean>
   readonly stopSignal: 'SIGTERM' | 'SIGINT'
-  /** The maximum time to wait for the server to become ready, in milliseconds. Default: 30000. */
+  /** The maximum time to wait for the server to become ready. Default: 30000. */
   readonly startTimeoutMs?: number
-  /** The maximum time to wait for the server to exit after a signal, in milliseconds. Default: 10000. */
+  /** The maximum time to wait for the server to exit after a signal. Default: 10000. */
   readonly stopTimeoutMs?: number
   url(port: number): string
 }

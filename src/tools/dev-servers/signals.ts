@@ -39,10 +39,7 @@ function hasRunningThread(pid: number): boolean {
   }
 }
 
-/**
- * Returns the ids of all descendants of a process. Signalling a process group is not enough, because servers such as
- * PostgreSQL put their children into separate process groups.
- */
+/** Signalling a process group is not enough, because servers such as PostgreSQL put their children into separate groups. */
 export function descendants(root: number): number[] {
   const children = new Map<number, number[]>()
   for (const [pid, parent] of listProcesses()) {

@@ -81,9 +81,8 @@ async function backUp(terminal: Terminal, dataDir: string, folder: string): Prom
 }
 
 /**
- * Lowers this process's priority, because computing checksums and verifying the copy would take two CPU cores away from
- * the app. It is called only after the copying, because copying mostly waits for the disk, and the WAL files grow until
- * it finishes.
+ * Computing checksums and verifying the copy would take two cores away from the app. Call this only after the copying,
+ * because copying mostly waits for the disk, and the WAL files grow until it finishes.
  */
 function lowerProcessPriority(): void {
   try {

@@ -23,10 +23,7 @@ interface Flags {
   readonly print?: boolean
 }
 
-/**
- * The maximum wait for a clean shutdown if a signal arrives while the balancer is starting, in milliseconds. The
- * balancer exits with this process in any case.
- */
+/** The wait for a clean shutdown if a signal arrives during the start. The balancer exits with this process in any case. */
 const abortStartTimeoutMs = 3_000
 
 const help = `
@@ -158,7 +155,7 @@ function collectWeight(text: string, previous: Readonly<Record<string, number>> 
   return { ...previous, [node]: integerParser(1, 256)(weightText) }
 }
 
-/** Validates the backend name. The allowed characters are restricted because the name also becomes part of an nginx variable name. */
+/** The characters are restricted, because the name also becomes part of an nginx variable name. */
 function parseBackendName(text: string): string {
   if (!/^[a-z]\w*$/i.test(text)) throw new InvalidArgumentError('It must be a word of letters, digits and underscores.')
   return text

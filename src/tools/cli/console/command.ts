@@ -48,7 +48,7 @@ export function addConsole(program: Command): void {
   )
 }
 
-/** A program that still runs after this time has become the browser, in milliseconds. */
+/** A program that still runs after this time has become the browser. */
 const launchMsMax = 1_500
 
 /**

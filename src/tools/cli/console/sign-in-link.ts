@@ -8,7 +8,6 @@ export async function signInLink(options: RemoteOptions): Promise<string> {
   return `${reachableUrl(options.url)}/console/#ticket=${encodeURIComponent(ticket)}`
 }
 
-/** Returns the command that opens the console of the node at this URL. */
 export function consoleCommand(url: string): string {
   const reachable = reachableUrl(url)
   const port = /^http:\/\/127\.0\.0\.1(:\d+)$/.exec(reachable)?.[1]

@@ -27,10 +27,7 @@ export interface DatabaseSetup {
   /** The database servers that the demo started, and is therefore allowed to kill. */
   readonly servers: readonly Killable[]
   readonly read: ReadRows
-  /**
-   * Counts the transactions that are still prepared, after waiting a limited time for them to commit or roll back.
-   * Returns null if no database is on a server.
-   */
+  /** Waits a limited time for prepared transactions to end, and counts the rest. Returns null if no database is on a server. */
   countInDoubt(): Promise<number | null>
   close(): Promise<void>
 }
@@ -42,12 +39,11 @@ interface SetupOptions {
   readonly partitions: number
 }
 
-/** How long transactions may remain in doubt after the demo's flash sale has ended, in milliseconds. */
 const inDoubtTimeoutMs = 5_000
 const inDoubtPollMs = 100
 const databasesMax = 3
 
-/** The location of one database. `url` is null for a SQLite file. `server` is set only if the demo started the server. */
+/** `url` is null for a SQLite file. `server` is set only if the demo started the server. */
 interface DatabaseLocation {
   readonly name: string
   readonly url: string | null
@@ -58,26 +54,22 @@ const parseNames = (spec: string | undefined): string[] => (spec ?? 'sqlite').sp
 
 const isServerKind = (name: string): name is 'postgres' | 'mariadb' => name === 'postgres' || name === 'mariadb'
 
-/** Returns true if the demo starts a database server for `spec`. The demo may kill only the servers that it started. */
 export function startsServers(spec: string | undefined): boolean {
   return parseNames(spec).some(isServerKind)
 }
 
-/** Returns true if several nodes can share the databases in `spec`: all are on servers, and one is in PostgreSQL and can be home. */
+/** Several nodes need all databases on servers, and one in PostgreSQL that can be home. */
 export function allowsSeveralNodes(spec: string | undefined): boolean {
   const names = parseNames(spec)
   return !names.includes('sqlite') && names.some((name) => /^postgres(ql:\/\/|:\/\/|$)/.test(name))
 }
 
-/** Returns true if partitions can share the tables in `spec`, which needs a single PostgreSQL database. */
+/** Partitions need a single PostgreSQL database. */
 export function allowsPartitions(spec: string): boolean {
   return parseNames(spec).length === 1 && allowsSeveralNodes(spec)
 }
 
-/**
- * Sets up the databases in `spec`, a comma-separated list of 'sqlite', 'postgres', 'mariadb' or URLs. Throws 'usage',
- * 'data-not-empty' or 'server-missing'.
- */
+/** `spec` lists 'sqlite', 'postgres', 'mariadb' or URLs, with commas. Throws 'usage', 'data-not-empty' or 'server-missing'. */
 export async function setUpDatabases(spec: string | undefined, { app, dataDir, nodes, partitions }: SetupOptions): Promise<DatabaseSetup> {
   const names = parseNames(spec)
   if (names.length > databasesMax) throw usageError(`The sale has three databases, but --databases lists ${names.length}.`)
@@ -152,7 +144,7 @@ function describeLocations(roles: readonly (readonly [SaleDatabase, DatabaseLoca
   )
 }
 
-/** Throws if the flash sale demo's table already exists, because the demo's final checks assume that it started without data. */
+/** The demo's final checks assume that it started without data. */
 async function requireEmptyDatabase(role: SaleDatabase, url: string): Promise<void> {
   const [row] = await queryServer<{ n: number }>(
     url,
@@ -183,7 +175,6 @@ async function migrate(app: string, environment: Readonly<Record<string, string>
   if (code !== 0) throw new CliError(exitCodes.unavailable, 'migrate-failed', `headrace migrate exited with code ${code}:\n${output}`)
 }
 
-/** Wraps a server that the demo started, so that a `NodeKiller` can kill and restart it. */
 export function asKillable(server: Server): Killable {
   return {
     kill: () => server.kill(),

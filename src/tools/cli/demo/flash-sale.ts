@@ -28,18 +28,16 @@ import { SaleNodes } from './sale-nodes.ts'
 import { verifySale, type Verdict } from './result-checks.ts'
 
 export interface FlashSaleOptions extends SaleOptions {
-  /** The path of the app's file. */
   readonly app: string
   readonly dataDir: string
   readonly crowd: number
   readonly connections: number
-  /** The number of nodes. If there are several nodes, they share a home database in PostgreSQL. */
+  /** Several nodes share a home in PostgreSQL. */
   readonly nodes: number
   readonly partitions: number
-  /** The balancer to put in front of the nodes. Without a balancer, the client selects a node for each order. */
+  /** Without a balancer, the client selects a node for each order. */
   readonly balancer?: 'haproxy' | 'nginx'
   readonly kills: number
-  /** If true, the nodes are restarted one at a time during the sale. */
   readonly rollingRestart: boolean
   /** The locations of the databases, in the format that `setUpDatabases` accepts. */
   readonly databases: string
@@ -50,7 +48,6 @@ export interface FlashSaleOptions extends SaleOptions {
   readonly signal: AbortSignal
 }
 
-/** The live state that a progress display can show while the sale runs. */
 export interface FlashSaleProgress {
   readonly nodes: SaleNodes
   readonly statistics: ResponseStatistics
@@ -114,12 +111,11 @@ export interface PartitionReport {
   readonly nodeAfter: string
 }
 
-/** The fraction of orders that are sent twice with the same Idempotency-Key. */
 const repeatFraction = 0.1
-/** How long an order is retried while the server is unavailable, in milliseconds. */
+/** How long an order is retried while the server is unavailable. */
 const retryForMs = 120_000
 const requestTimeoutMs = 60_000
-/** How long the orders wait for the partitions to be spread over the nodes, in milliseconds. */
+/** How long the orders wait for the partitions to be spread over the nodes. */
 const spreadMsMax = 10_000
 const bulkLines = 500
 const bulkConnections = 2
@@ -158,8 +154,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
     listener.crowdServed(crowd)
 
     const remaining = plan.orders - crowd.orders
-    // The demo finishes killing processes before the rolling restart begins, so that any request that fails during the restart
-    // can be attributed to the restart.
+    // The kills end before the rolling restart begins, so that any failure during the restart can be attributed to the restart.
     const killedUntil = options.rollingRestart ? Math.floor(remaining / 2) : remaining
     const killer = new NodeKiller(nodes, options.kills, killedUntil, random.fork('kills'))
     const databaseKiller = new NodeKiller(roundRobin(databases.servers), options.databaseKills, killedUntil, random.fork('database kills'))
@@ -182,7 +177,7 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
     listener.ordered()
     signal.throwIfAborted()
 
-    // A rolling restart slows the orders on purpose, so only the responses before the restart count towards the measured throughput.
+    // A rolling restart slows the orders on purpose, so only the responses before it count towards the throughput.
     const times = [orderedAt, ...record.completedAt.subarray(crowd.orders).toSorted().subarray(0, killedUntil)]
     const kills = killers.flatMap((each) => each.kills)
 
@@ -228,10 +223,6 @@ export async function runFlashSale(options: FlashSaleOptions, listener: FlashSal
   }
 }
 
-/**
- * Throws 'usage' if the options ask to kill a server that the demo did not start, or if the setup does not support the
- * requested nodes, partitions or rolling restart.
- */
 function validateOptions(options: FlashSaleOptions): void {
   if (options.databaseKills > 0 && !startsServers(options.databases))
     throw usageError(
@@ -256,7 +247,7 @@ function validateOptions(options: FlashSaleOptions): void {
     throw usageError('A rolling restart needs several nodes.', 'Add --nodes, such as --nodes 3.')
 }
 
-/** Creates the initial stock and wallet balances. They are sent as NDJSON, through the same write path as the orders. */
+/** The data is sent as NDJSON, through the same write path as the orders. */
 async function seedStockAndWallets(transport: Transport, plan: SalePlan, signal: AbortSignal): Promise<number> {
   const startedAt = performance.now()
   await putAll(
@@ -294,7 +285,6 @@ async function putAll(transport: Transport, signal: AbortSignal, command: string
     )
 }
 
-/** The orders of the sale, and the places where their responses are recorded. */
 interface Ledger {
   readonly plan: SalePlan
   readonly record: OrderRecords
@@ -302,7 +292,6 @@ interface Ledger {
   readonly signal: AbortSignal
 }
 
-/** Sends the first orders of the plan at once. */
 async function sendCrowd(
   { plan, record, statistics, signal }: Ledger,
   urls: readonly string[],

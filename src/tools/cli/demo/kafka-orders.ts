@@ -17,12 +17,10 @@ import type { QueueSetup } from './queue-contract.ts'
 
 const topic = commandTopic('flash-sale')
 const partitions = 8
-/** The maximum number of orders that are published together. */
 const batchOrdersMax = 10
-/** The interval between polls for an order's outcome, in milliseconds. */
 const pollMs = 25
 
-/** Starts a Kafka broker and creates the topic for the orders. Throws 'server-missing' if the broker cannot be started. */
+/** Also creates the topic for the orders. Throws 'server-missing' if the broker cannot be started. */
 export async function setUpKafka(): Promise<QueueSetup> {
   const missing = kafkaMissing()
   if (missing !== null) throw new CliError(exitCodes.unavailable, 'server-missing', `${missing}.`, 'Or use another queue: --queue sqlite')

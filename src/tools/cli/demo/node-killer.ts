@@ -14,15 +14,15 @@ export interface Killable {
 }
 
 export interface Kill {
-  /** The number of commands that had completed when the demo triggered the kill of the process. */
+  /** The number of commands that had completed when the kill was triggered. */
   readonly at: number
-  /** The time at which the demo killed the process, from `performance.now()`. */
+  /** From `performance.now()`. */
   readonly killedAt: number
-  /** The time from the kill until the process was ready again, in milliseconds. */
+  /** The time from the kill until the process was ready again. */
   readonly downMs: number
 }
 
-/** Combines several processes into one `Killable`. Each call to `kill` kills the next process in turn. */
+/** Each call to `kill` kills the next process in turn. */
 export function roundRobin(targets: readonly Killable[]): Killable {
   let next = 0
   let lastKilled: Killable | undefined
@@ -35,7 +35,6 @@ export function roundRobin(targets: readonly Killable[]): Killable {
   }
 }
 
-/** The maximum random delay between deciding to kill a node and killing it, in milliseconds. */
 const killJitterMsMax = 40
 
 export class NodeKiller {
@@ -49,19 +48,14 @@ export class NodeKiller {
   constructor(node: Killable, kills: number, commands: number, random: Random) {
     this.#node = node
     this.#random = random
-    // Divide the demo's commands into equal parts, and kill the node once in each part, not too close to the part's start or end.
+    // Divide the commands into equal parts, and kill once in each part, not too close to its start or end.
     this.#killPoints = Array.from({ length: kills }, (_, index) => Math.floor((commands * (index + 0.1 + 0.8 * random.next())) / kills))
   }
 
-  /** True while the node is down. */
   get isDown(): boolean {
     return this.#isDown
   }
 
-  /**
-   * Receives the number of completed commands, and triggers a kill of the node if that number has reached the count at
-   * which the next kill is planned.
-   */
   onCompleted(count: number): void {
     while (this.#killPoints.length > 0 && count >= (this.#killPoints[0] as number)) {
       this.#killPoints.shift()

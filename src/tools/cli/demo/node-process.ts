@@ -8,22 +8,17 @@ import { createInterface } from 'node:readline'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { mainFile } from '../../../process/package-info.ts'
 
-/** The maximum time for a starting node to report that it is ready, in milliseconds. */
 const startTimeoutMs = 60_000
-/** The maximum time for a graceful stop, in milliseconds. After this time, the node is killed with SIGKILL. */
 const stopTimeoutMs = 30_000
 /** The number of recent log lines that are kept for the error message if a node exits unexpectedly. */
 const logLinesMax = 20
 
 export interface NodeOptions {
-  /** The name that distinguishes this node from the other nodes that share its home database. */
   readonly name: string
   readonly port: number
   readonly app: string
   readonly dataDir: string
-  /** Additional arguments for `headrace start`. */
   readonly extraArgs?: readonly string[]
-  /** Additional environment variables, such as the URLs of the app's databases. */
   readonly environment?: Readonly<Record<string, string>>
   /** Called when the node exits without a call to `stop` or `kill`. */
   readonly onCrash: (error: CliError) => void
@@ -49,7 +44,6 @@ export class NodeProcess {
     return this.#url !== '' && !this.#isStopping
   }
 
-  /** The node's URL, such as http://127.0.0.1:20123. It stays the same across restarts. */
   get url(): string {
     return this.#url
   }
@@ -91,7 +85,6 @@ export class NodeProcess {
     return performance.now() - startedAt
   }
 
-  /** Kills the node with SIGKILL, so that it cannot clean up. Resolves when the process has exited. */
   async kill(): Promise<void> {
     await this.#terminate('SIGKILL')
   }

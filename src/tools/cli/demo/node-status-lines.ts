@@ -16,7 +16,7 @@ export interface NodeStatusLines {
   stop(): void
 }
 
-/** Starts polling the nodes for their status. Does nothing unless the terminal is interactive and there are several nodes. */
+/** Does nothing unless the terminal is interactive and there are several nodes. */
 export function startNodeStatusLines(terminal: Terminal, nodes: SaleNodes): NodeStatusLines {
   if (!terminal.isInteractive || nodes.all.length === 1) return { read: () => [], stop: () => {} }
   let statuses: readonly NodeStatus[] = []
@@ -42,7 +42,7 @@ export function startNodeStatusLines(terminal: Terminal, nodes: SaleNodes): Node
   }
 }
 
-/** Returns the number of HTTP requests that a node has served, or 0 if its metrics are unavailable. */
+/** Returns 0 if the node's metrics are unavailable. */
 async function fetchRequestCount(url: string): Promise<number> {
   const reply = await requestNode({ url }, 'GET', '/metrics').catch(() => null)
   const samples = reply?.status === 200 ? parseSamples(reply.text, 'headrace_http_requests_total') : []

@@ -1,22 +1,21 @@
 /**
  * The client's own record of every order: when it was sent, and which response it received. The data is stored in flat
- * arrays, so that millions of orders fit in memory.
+ * arrays by order index, so that millions of orders fit in memory.
  */
 import { hash53 } from '../../../std/hash.ts'
 import type { CompletedJob, ResponseKind } from '../load/response.ts'
 
-/** The kind of an order's response, or 'none' if no response has arrived yet. */
+/** 'none' if no response has arrived yet. */
 type RecordedKind = ResponseKind | 'none'
 const kinds: readonly RecordedKind[] = ['none', 'committed', 'rejected', 'failed', 'pending', 'problem', 'transport']
 
 export class OrderRecords {
   readonly orders: number
-  /** The position (the command's sequence number) from each order's outcome, by order index. NaN if the order has no position. */
+  /** NaN if the order's outcome has no position. */
   readonly positionOf: Float64Array
-  /** The times at which each order was first sent and received its last response, in milliseconds on the monotonic clock. */
+  /** When each order was first sent, and when it received its last response, on the monotonic clock. */
   readonly sentAt: Float64Array
   readonly completedAt: Float64Array
-  /** A hash of each order's response body, by order index. */
   readonly bodyHashOf: Float64Array
   readonly #kindOf: Uint8Array
   readonly #codeOf: Uint16Array
@@ -32,10 +31,7 @@ export class OrderRecords {
     this.#codeOf = new Uint16Array(orders)
   }
 
-  /**
-   * Records the response to an order. Responses to deliberate duplicates of an order are ignored here, because
-   * `IdempotencyCheck` compares them.
-   */
+  /** Ignores the responses to deliberate duplicates, because `IdempotencyCheck` compares them. */
   add({ job, response, sentAt, completedAt }: CompletedJob): void {
     if (job.repeat) return
     this.sentAt[job.index] = sentAt

@@ -30,8 +30,7 @@ function writtenOutOfOrder(rows: readonly OrderRow[]): string[] {
 function completedOutOfOrder(plan: SalePlan, record: OrderRecords): string[] {
   const violations: string[] = []
   for (const indexes of decidedPerSku(plan, record)) {
-    // Iterate over the sale's orders in the sequence in which they were applied (by increasing position). If order A got its
-    // response before order B was sent, A must have been applied before B.
+    // The orders are sorted by position. If order A got its response before order B was sent, A must come before B.
     let latestSent = Number.NEGATIVE_INFINITY
     for (const index of indexes) {
       if ((record.completedAt[index] as number) < latestSent) violations.push(orderId(index))

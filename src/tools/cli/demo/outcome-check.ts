@@ -8,12 +8,8 @@ import { orderId, type SalePlan } from './sale-data-generator.ts'
 import type { OrderRecords } from './order-records.ts'
 import type { OutcomeCheck } from './result-checks.ts'
 
-/**
- * The maximum number of outcomes that are fetched again for verification. If there are more orders, a random sample of
- * this size is checked.
- */
+/** If there are more orders, a random sample of this size is checked. */
 const outcomesCheckedMax = 20_000
-/** The maximum wait for the outcomes of pending orders, in milliseconds. */
 const outcomeWaitMs = 30_000
 const pollMs = 50
 

@@ -6,11 +6,10 @@ import type { Killable } from './node-killer.ts'
 export interface QueueSetup {
   /** The queue URL that is passed to the nodes, or null if the sale uses no queue. */
   readonly url: string | null
-  /** A human-readable description of the queue. */
   readonly description: string
   /** The queue server, if the demo started it and is therefore allowed to kill it. Otherwise null. */
   readonly server: Killable | null
-  /** Creates the sender for the orders. By default, orders are sent over HTTP. */
+  /** By default, orders are sent over HTTP. */
   readonly sender?: (transport: Transport) => Sender
   close(): Promise<void>
 }

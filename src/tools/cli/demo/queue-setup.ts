@@ -14,7 +14,7 @@ import type { QueueSetup } from './queue-contract.ts'
 
 const isServerKind = (name: string): name is 'postgres' | 'rabbitmq' => name === 'postgres' || name === 'rabbitmq'
 
-/** Returns true if the demo starts a queue server for `spec`. The demo may kill only the servers that it started. */
+/** The demo may kill only the servers that it started. */
 export const startsQueueServer = (spec: string | undefined): boolean => spec === 'kafka' || (spec !== undefined && isServerKind(spec))
 
 /** Sets up the queue in `spec`, which is 'sqlite', 'postgres', 'rabbitmq', 'kafka' or a URL. Throws 'usage' or 'server-missing'. */

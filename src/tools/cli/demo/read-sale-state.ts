@@ -30,10 +30,8 @@ export interface SaleState {
 /** The names of the sale's databases, in the order in which the app declares them. */
 export type SaleDatabase = 'stock' | 'orders' | 'wallet'
 
-/** A function that runs a SQL query directly on one of the databases of the flash sale demo, bypassing Headrace. */
 export type ReadRows = <Row>(database: SaleDatabase, sql: string) => Promise<Row[]>
 
-/** How long a read waits for a lock, in milliseconds. */
 const busyTimeoutMs = 5_000
 
 export async function readSale(read: ReadRows): Promise<SaleState> {
@@ -47,7 +45,6 @@ export async function readSale(read: ReadRows): Promise<SaleState> {
   }
 }
 
-/** Runs a query on a SQLite file in the data directory. The file is opened read-only. */
 export function querySqliteFile<Row>(dataDir: string, name: SaleDatabase, sql: string): Row[] {
   const file = join(dataDir, `${name}.sqlite`)
   if (!existsSync(file)) throw new Error(`there is no database ${file}`)
@@ -60,7 +57,6 @@ export function querySqliteFile<Row>(dataDir: string, name: SaleDatabase, sql: s
   }
 }
 
-/** Runs a query on a PostgreSQL or MySQL server, over a new connection. */
 export async function queryServer<Row>(url: string, sql: string): Promise<Row[]> {
   if (url.startsWith('postgres')) {
     const { default: pg } = await import('pg')
@@ -81,10 +77,7 @@ export async function queryServer<Row>(url: string, sql: string): Promise<Row[]>
   }
 }
 
-/**
- * Converts the integer columns to numbers. The drivers return 64-bit integers as strings, but the sale's values all fit
- * in a JavaScript number.
- */
+/** The drivers return 64-bit integers as strings, but the sale's values all fit in a JavaScript number. */
 function parseIntegerColumns(rows: readonly Record<string, unknown>[]): Record<string, unknown>[] {
   const integerColumns = new Set(['number', 'quantity', 'price', 'position', 'remaining', 'balance', 'n'])
   return rows.map((row) =>

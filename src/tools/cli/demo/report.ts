@@ -8,7 +8,6 @@ import type { Kill } from './node-killer.ts'
 import type { NodeProcess } from './node-process.ts'
 import { adminAccess, type SaleNodes } from './sale-nodes.ts'
 
-/** Returns the single object that --json prints. */
 export function toJsonSummary(result: FlashSaleResult): Readonly<Record<string, unknown>> {
   const { verdict, load, crowd, nodes, kills, restarted, databaseKills, queueKills, plan, throughputBetweenKills } = result
   const { ok, accepted, rejected, sold, lost, duplicated, oversold, halfWritten } = verdict
@@ -111,7 +110,7 @@ export function formatProcesses({ all }: SaleNodes): string {
   return all.length === 1 ? `process ${pids}` : `processes ${pids}`
 }
 
-/** Prints curl commands that the user can copy. They use a new SKU, and the richest buyer of the sale. */
+/** The examples use a new SKU, and the richest buyer of the sale. */
 export function printCurlExamples(terminal: Terminal, { nodes, balancer, state }: FlashSaleResult): void {
   const dim = (text: string): string => terminal.style('dim', text)
   const item = 'shoe'
@@ -139,7 +138,7 @@ export function printCurlExamples(terminal: Terminal, { nodes, balancer, state }
   }
 }
 
-/** Prints how to open the console. The link that signs in is a secret, so it is printed only to a terminal. */
+/** The link that signs in is a secret, so it is printed only to a terminal. */
 export async function printConsole(
   terminal: Terminal,
   { all }: SaleNodes,

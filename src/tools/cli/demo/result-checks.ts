@@ -61,14 +61,11 @@ export interface SaleEvidence {
   readonly record: OrderRecords
   readonly state: SaleState
   readonly outcomes: OutcomeCheck
-  /** The number of transactions that are still prepared in a database. Null if none of the databases can have prepared transactions. */
+  /** The number of transactions that are still prepared. Null if no database can have prepared transactions. */
   readonly inDoubt: number | null
   /** The number of orders that were deliberately sent twice with the same id, and how many of them received two different responses. */
   readonly repeats: { readonly sent: number; readonly different: number }
-  /**
-   * The number of nodes restarted by the rolling restart, and the error codes of the requests that failed during it.
-   * Null if no rolling restart was requested.
-   */
+  /** `failures` are the error codes of the requests that failed during the rolling restart. Null if none was requested. */
   readonly restart: { readonly restarted: number; readonly failures: readonly string[] } | null
 }
 
@@ -180,14 +177,12 @@ export function verifySale(evidence: SaleEvidence): Verdict {
   }
 }
 
-/** The maximum number of example violations that are kept for each check. */
 const examplesMax = 5
 
 function check(name: string, ok: boolean, found: string, violations: readonly string[] = []): Check {
   return { name, ok, found, examples: violations.slice(0, examplesMax) }
 }
 
-/** Returns the id of every row that repeats the id of an earlier row. */
 function duplicateIds(rows: readonly OrderRow[]): string[] {
   const seen = new Set<string>()
   const duplicates: string[] = []
@@ -208,8 +203,8 @@ function unitsBeyondStock(plan: SalePlan, rows: readonly OrderRow[]): number {
 }
 
 /**
- * Returns the SKUs and buyers whose totals are inconsistent. The decrease of a SKU's stock must equal the units in its
- * orders. The decrease of a buyer's balance must equal the cost of the buyer's orders.
+ * The decrease of a SKU's stock must equal the units in its orders, and that of a buyer's balance the cost of the
+ * buyer's orders.
  */
 function inconsistentKeys(plan: SalePlan, state: SaleState): string[] {
   const soldOf = sumByKey(

@@ -9,18 +9,15 @@ import type { JobResponse } from '../load/response.ts'
 import type { NodeProcess } from './node-process.ts'
 import type { SaleNodes } from './sale-nodes.ts'
 
-/**
- * During the rolling restart, the remaining orders are slowed down and spread over this time, in milliseconds. It is
- * about the duration of the slowest restart.
- */
+/** The remaining orders are spread over this time, which is about the duration of the slowest restart. */
 const remainingOrdersSpreadMs = 10_000
 
-/** The time allowed for requests in flight to reach a node after the node has been excluded from new requests, in milliseconds. */
+/** The time that requests in flight have to reach a node after it has been excluded. */
 const inFlightGraceMs = 100
 
 export interface RollingRestartOptions {
   readonly nodes: SaleNodes
-  /** Excludes a draining node from new requests, or includes the node again. Resolves when the change has taken effect. */
+  /** Resolves when the change has taken effect. */
   readonly setExcluded: (node: NodeProcess, isExcluded: boolean) => Promise<void>
   /** The number of completed orders at which the rolling restart begins. */
   readonly startAtCount: number
@@ -31,9 +28,7 @@ export interface RollingRestartOptions {
 }
 
 export class RollingRestart {
-  /** The number of nodes that have been restarted so far. */
   restarted = 0
-  /** The error codes of the requests that failed during the rolling restart. */
   readonly failures: string[] = []
   readonly #options: RollingRestartOptions
   #running: Promise<void> | null = null
@@ -43,12 +38,10 @@ export class RollingRestart {
     this.#options = options
   }
 
-  /** True while the rolling restart is in progress. */
   get running(): boolean {
     return this.#finished?.signal.aborted === false
   }
 
-  /** Receives the number of completed orders, and begins the rolling restart when that number reaches `startAtCount`. */
   onCompleted(count: number): void {
     if (this.#running !== null || count < this.#options.startAtCount) return
     this.#running = this.#run()
@@ -56,22 +49,16 @@ export class RollingRestart {
     this.#running.catch(() => {})
   }
 
-  /** Called with the failed response whenever a request is retried. Records the failure if the rolling restart is in progress. */
   onRetry({ code }: JobResponse): void {
-    // ECONNREFUSED does not count as a failure. The demo's client returns this code without sending the request if the node is
-    // excluded from receiving requests.
+    // The demo's client returns ECONNREFUSED for an excluded node without sending the request, so that is no failure.
     if (this.running && code !== 'ECONNREFUSED') this.failures.push(code ?? 'none')
   }
 
-  /**
-   * Returns a promise that resolves when the next order may be sent, given the number of remaining orders. Returns null
-   * if no rolling restart is in progress.
-   */
+  /** Resolves when the next order may be sent. Returns null if no rolling restart is in progress. */
   throttle(remaining: number): Promise<void> | null {
     return this.running ? pause(remainingOrdersSpreadMs / remaining, this.#finished?.signal) : null
   }
 
-  /** Resolves when all nodes have been restarted. */
   async settled(): Promise<void> {
     await this.#running
   }
@@ -85,8 +72,7 @@ export class RollingRestart {
       for (const node of nodes.all) {
         if (signal.aborted) return
         await nodes.drain(node)
-        // The wait for the load balancer to exclude the node must be abortable, because a balancer that has exited never notices
-        // the node's new state.
+        // The wait must be abortable, because a balancer that has exited never notices the node's new state.
         await withAbort(setExcluded(node, true), signal)
         await pause(inFlightGraceMs)
         await node.stop()

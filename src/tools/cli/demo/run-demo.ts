@@ -40,7 +40,6 @@ export interface FlashSaleFlags {
 
 const exampleApp = (file: string): string => join(packageRoot(), 'examples/flash-sale', file)
 
-/** Runs the demo, and resolves with the exit code. */
 export async function runDemo(terminal: Terminal, options: FlashSaleFlags): Promise<number> {
   const { path, temporary } = prepareDataFolder(options.data)
   const interrupt = interruption()
@@ -124,7 +123,6 @@ function prepareDataFolder(dataFlag: string | undefined): { readonly path: strin
   return { path, temporary: false }
 }
 
-/** Creates the listener that prints the progress of the sale to the terminal. */
 function createListener(terminal: Terminal, sale: FlashSaleOptions): FlashSaleListener {
   const line = (name: string, text: string): void => terminal.note(`  ${terminal.style('dim', name.padEnd(7))}  ${text}`)
   let progress: Progress | null = null

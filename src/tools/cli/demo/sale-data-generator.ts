@@ -81,12 +81,12 @@ export function orderInput(plan: SalePlan, index: number): OrderInput {
   }
 }
 
-/** Returns the Idempotency-Key of the order with the given index. */
+/** Returns the order's Idempotency-Key. */
 export function orderId(index: number): string {
   return `order-${index}`
 }
 
-/** Returns the index of the order with the given id, or null if the id does not belong to any order of the sale. */
+/** Returns null if the id does not belong to any order of the sale. */
 export function orderIndex(plan: SalePlan, id: string): number | null {
   const match = /^order-(0|[1-9]\d*)$/.exec(id)
   const index = match === null ? Number.NaN : Number(match[1])

@@ -11,13 +11,11 @@ import { remoteNodes } from '../shell/remote-inspections.ts'
 import type { Killable } from './node-killer.ts'
 import { type NodeOptions, NodeProcess } from './node-process.ts'
 
-/** The maximum time for another node to take over as the owner, in milliseconds. */
 const failoverTimeoutMs = 30_000
 const pollMs = 50
 
 export class SaleNodes implements Killable {
   readonly all: readonly NodeProcess[]
-  /** The number of times that the killed node was the owner. */
   ownersKilled = 0
   readonly #partitions: number
   #kills = 0
@@ -120,7 +118,6 @@ export class SaleNodes implements Killable {
     })
   }
 
-  /** Calls `find` repeatedly until its result is not null, and returns that result. */
   async #pollUntil<Found>(action: string, find: () => Promise<Found | null>, timeoutMs = failoverTimeoutMs): Promise<Found> {
     const deadline = performance.now() + timeoutMs
     for (;;) {

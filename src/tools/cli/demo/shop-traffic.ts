@@ -16,7 +16,6 @@ import type { SalePlan } from './sale-data-generator.ts'
 /** The stream ends after this time, so that a forgotten demo does not fill the disk. */
 const streamMsMax = 3_600_000
 const ordersPerSecond = 36
-/** The number of orders that can be in flight. */
 const connections = 8
 const shoppers = 50
 const skusMax = 20
@@ -53,7 +52,6 @@ export class ShopTraffic {
     return delivery?.kind === 'failed'
   }
 
-  /** Sends orders until the signal aborts or `streamMsMax` has passed. */
   async stream(): Promise<void> {
     const random = createRandom(this.#seed).fork('shoppers')
     const startedAt = performance.now()

@@ -114,8 +114,8 @@ function addFilterOptions(command: Command): Command {
 }
 
 /**
- * Refuses an empty value, so that an unset shell variable cannot match every dead letter. Also refuses a repeated flag,
- * so that neither value is silently ignored.
+ * Refuses an empty value, because an unset shell variable would match every dead letter, and refuses to ignore a
+ * repeated flag.
  */
 function parseFilterValue(text: string, previous: string | undefined): string {
   if (text.trim() === '') throw new InvalidArgumentError('It must not be empty.')
@@ -139,13 +139,12 @@ const pageOf = ({ after = 0, limit = 100 }: Options): Page => ({ after, limit })
 
 async function list(terminal: Terminal, options: Options): Promise<number> {
   const wantsEach = options.each === true || terminal.json
-  // If stdout is a pipe, print the table of individual dead letters instead of grouping them by error, because scripts parse that table.
+  // A pipe gets the table of individual dead letters instead of the groups, because scripts parse that table.
   if (options.byError === true || (!wantsEach && process.stdout.isTTY)) await listGroups(terminal, options)
   else {
     const page = await listMatching(readerOf(options), options, pageOf(options))
     listEach(terminal, options, page)
-    // Group by error only the dead letters that were just printed, not all of them. Otherwise a script that polls this subcommand
-    // would make the owner read every dead letter each time.
+    // Group only the printed dead letters. Otherwise a script that polls would make the owner read every dead letter each time.
     if (!wantsEach && page.deadLetters.length > 0)
       for (const line of ['', ...formatGroups(terminal, await groupByError(page.deadLetters, options), options, page.more)])
         terminal.note(line)
@@ -189,7 +188,7 @@ function listEach(terminal: Terminal, options: Options, { deadLetters, more }: D
   )
 }
 
-/** Prints a hint after the list of dead letters if there are also dead events, because they need an operator's attention too. */
+/** Dead events need an operator's attention too. */
 async function mentionDeadEvents(terminal: Terminal, options: Options): Promise<number> {
   const found = await readerOf(options)
     .listEvents({ after: 0, limit: 1 })

@@ -9,10 +9,7 @@ import { remoteDeadLetters } from '../shell/remote-inspections.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { formatFilter } from './render.ts'
 
-/**
- * Redrives all matching dead letters, and resolves with the exit code. Once the dead letters have been listed, a
- * summary is always printed, even if the redrive fails or is interrupted.
- */
+/** Once the dead letters have been listed, a summary is always printed, even if the redrive fails or is interrupted. */
 export async function redriveAll(
   terminal: Terminal,
   node: RemoteOptions,

@@ -19,9 +19,8 @@ export function formatFilter({ command, error }: DeadLetterFilter): string {
 }
 
 /**
- * Formats the groups of dead letters for printing. No line begins with a bare number, so a script that reads dead
- * letter positions from the first column cannot mistake a count for a position. `isPartial` is true if more dead
- * letters may match the filter than were grouped.
+ * No line begins with a bare number, so a script that reads dead letter positions from the first column cannot mistake
+ * a count for a position. `isPartial` is true if more dead letters may match the filter than were grouped.
  */
 export function formatGroups(
   { style }: Terminal,

@@ -15,8 +15,7 @@ export async function checkCapacity(
 ): Promise<Finding> {
   const evaluate = (diskBytes: number): Finding => checkSustainableRate({ home: 'sqlite', memoryBytes: memoryBytes(), diskBytes }, defaults)
   const withFreeSpace = evaluate(freeBytes)
-  // Add the reusable space inside existing home files only if the free disk space is not enough. Measuring the reusable space
-  // requires counting the outcomes in those files, which takes as long as opening the files at startup.
+  // Measure the reusable space only if it is needed, because counting the outcomes takes as long as opening the files at startup.
   return withFreeSpace.level === 'ok' ? withFreeSpace : evaluate(freeBytes + (await reusableBytes(dataDir)))
 }
 
@@ -34,7 +33,7 @@ async function reusableBytes(dataDir: string): Promise<number> {
         home?.close()
       }
     } catch {
-      // Skip a home file that cannot be read. The doctor's database check reports that problem.
+      // The check of the databases reports a home file that cannot be read.
     }
   }
   return bytes

@@ -54,8 +54,7 @@ export function addDoctor(program: Command): void {
     .command('doctor')
     .description('check this machine or a running node, and suggest fixes')
     .addOption(dataOption('the data directory'))
-    // The --url option is deliberately not bound to HEADRACE_URL. Setting that variable alone must not switch `headrace doctor`
-    // from checking the machine to checking a node.
+    // Deliberately not bound to HEADRACE_URL. That variable alone must not switch from checking the machine to checking a node.
     .addOption(
       new Option('--url [address]', 'check this running node; without an address, uses HEADRACE_URL or :8080').argParser(parseAddress),
     )

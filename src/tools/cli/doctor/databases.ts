@@ -13,9 +13,8 @@ import { type Finding, finding } from '../../../link/doctor-report-contract.ts'
 import { findHomeFiles } from '../shell/home-reader.ts'
 
 export interface DataDirContents {
-  /** The SQLite files in the directory. */
   readonly files: readonly string[]
-  /** The latest modification time of any file in the directory, in milliseconds since 1970. Null if the directory is empty or missing. */
+  /** The latest modification time of any file, in milliseconds since 1970. Null if the directory is empty or missing. */
   readonly newest: number | null
 }
 
@@ -39,10 +38,7 @@ export function checkPrivacy(dataDir: string, { files }: DataDirContents): Findi
   return finding('privacy', 'warn', `open to every user of this machine: ${open.join(', ')}`, restrictAccessAdvice(open), { open })
 }
 
-/**
- * Checks whether a node is using the data directory. A running node holds a lock on a file next to the home database,
- * and the kernel releases the lock when the process exits.
- */
+/** A running node holds a lock on a file next to home, and the kernel releases the lock when the process exits. */
 export async function checkOwner(dataDir: string): Promise<Finding> {
   const locks = existsSync(dataDir) ? namesIn(dataDir).filter((name) => /(?:\.sqlite|^owner)\.lock$/.test(name)) : []
   const { DatabaseSync } = await import('@photostructure/sqlite')
@@ -59,7 +55,7 @@ export async function checkOwner(dataDir: string): Promise<Finding> {
   return finding('owner', 'ok', 'no node is using this directory')
 }
 
-/** Checks the integrity of every database in the data directory. The check is skipped while a node is using the directory. */
+/** Checks their integrity, unless a node is using the directory. */
 export async function checkDatabases(dataDir: string, { files }: DataDirContents, inUse: boolean): Promise<Finding[]> {
   if (files.length === 0) return [finding('databases', 'ok', 'none yet')]
   if (inUse) return [finding('databases', 'info', 'not examined while the node runs; stop it first')]

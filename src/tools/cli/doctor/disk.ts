@@ -9,7 +9,6 @@ import { diskUsage } from '../../../std/os/machine.ts'
 import { createFile } from '../../../std/os/private-files.ts'
 import { type Finding, finding } from '../../../link/doctor-report-contract.ts'
 
-/** Returns the data directory if it exists, and otherwise its nearest existing ancestor. */
 export function nearestExistingFolder(dataDir: string): string {
   let folder = resolve(dataDir)
   while (!existsSync(folder)) folder = dirname(folder)
@@ -110,7 +109,7 @@ export interface SyncTimes {
   readonly maxMs: number
 }
 
-/** Measures fsync latency by appending blocks to a temporary file and syncing after each block, as a database does. */
+/** Appends blocks to a temporary file and syncs after each block, as a database does. */
 export function measureSync(folder: string): SyncTimes {
   const path = join(folder, `.headrace-doctor-${process.pid}`)
   const file = createFile(path)
@@ -133,7 +132,7 @@ export function measureSync(folder: string): SyncTimes {
   return { count: times.length, p50Ms: percentile(0.5), p99Ms: percentile(0.99), maxMs: percentile(1) }
 }
 
-/** Evaluates the measured fsync times. `times` is null if nothing was measured because the folder is not writable. */
+/** `times` is null if nothing was measured because the folder is not writable. */
 export function checkSync(times: SyncTimes | null): Finding {
   if (times === null) return finding('fsync', 'info', 'not measured: the folder cannot be written')
   const { p50Ms, p99Ms } = times

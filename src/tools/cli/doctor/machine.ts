@@ -55,7 +55,7 @@ export async function checkSqlite(): Promise<Finding> {
 
 const openFilesMin = 1_024
 
-/** Compares the limit on open files with the server's limits. Each connection takes one file descriptor. */
+/** Each connection takes one file descriptor. */
 export function checkOpenFiles(files: number | null, { connectionsMax, watchersMax }: ConnectionLimits): Finding {
   if (files === null) return finding('open-files', 'info', 'this system does not report its limit')
   const found = files === Number.POSITIVE_INFINITY ? 'unlimited' : `${formatCount(files)} allowed`
@@ -74,7 +74,6 @@ export function checkOpenFiles(files: number | null, { connectionsMax, watchersM
 /** The default of Linux since 5.4. */
 const backlogMin = 4_096
 
-/** Compares the system's limit on the listen backlog with the number of callers that may connect at once. */
 export function checkBacklog(backlog: number | null, { connectionsMax }: ConnectionLimits): Finding {
   if (backlog === null) return finding('listen-backlog', 'info', 'this system does not report its limit')
   const found = `${formatCount(backlog)} connections may wait to be accepted`
@@ -89,10 +88,7 @@ export function checkBacklog(backlog: number | null, { connectionsMax }: Connect
 
 const memoryBytesMin = 512 * 1024 ** 2
 
-/**
- * Checks that a node has enough memory. The node's configured limits bound how much memory it uses. A control group
- * (cgroup) may allow less memory than the machine has.
- */
+/** The node's limits bound how much memory it uses. A control group may allow less memory than the machine has. */
 export function checkMemory(total: number = memoryBytes(), cores: number = availableParallelism()): Finding {
   const found = `${formatBytes(total)} of memory, ${formatCount(cores)} ${cores === 1 ? 'core' : 'cores'}`
   if (total < memoryBytesMin)

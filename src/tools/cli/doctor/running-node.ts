@@ -31,8 +31,7 @@ async function examineEarlierRelease(options: RemoteOptions): Promise<Report> {
   const report = await diagnose({
     status: () =>
       getAdmin<OwnerStatus>('status').catch((error: unknown) => {
-        // Every release has the status route. If the route is unknown or refused, this port is not the operator port, or the user
-        // is not authorized.
+        // Every release has the status route. These errors therefore mean a wrong port, or a user who is not authorized.
         if (isUnknownRoute(error) || fieldOf(error, 'code') === 'admin-refused') refusal = error
         throw error
       }),

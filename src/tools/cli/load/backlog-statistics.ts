@@ -12,9 +12,8 @@ import {
 import type { NodeSample, Observation } from './metrics-poller.ts'
 
 export interface BacklogRun {
-  /** The target rate in commands per second. Null in a closed-loop load test, which has no target rate. */
+  /** In commands per second. Null in a closed loop. */
   readonly rate: number | null
-  /** The average number of commands that the load test sent per second. */
   readonly sentPerSecond: number
 }
 
@@ -30,19 +29,16 @@ export interface BacklogStatistics {
     /** The mean time from the acceptance of a command to its outcome. */
     readonly totalMs: number
     /**
-     * The average number of commands that were accepted and had no outcome yet. Computed as the sum of all command
-     * durations divided by the duration of the load test.
+     * The mean number of accepted commands without an outcome: the sum of all command durations divided by the test's
+     * duration.
      */
     readonly inFlight: number
-    /** The mean number of commands waiting on disk, over the samples taken during the load test. Null if no sample was taken. */
+    /** The mean number of commands waiting on disk. Null if no sample was taken during the test. */
     readonly queuedOnDisk: number | null
-    /**
-     * The growth of the backlog in commands per second, between the first and the last sample taken during the load
-     * test. Null if there are fewer than two samples.
-     */
+    /** The growth of the backlog from the first to the last sample during the test. Null if there are fewer than two samples. */
     readonly growthPerSecond: number | null
   }
-  /** The predictions of the batching model. Null if the model does not apply to this load test, in which case `why` contains the reason. */
+  /** Null if the model does not apply, in which case `why` has the reason. */
   readonly predicted: {
     readonly batchCommands: number
     readonly batchMs: number
@@ -51,10 +47,7 @@ export interface BacklogStatistics {
     readonly inFlight: number
   } | null
   readonly why: string | null
-  /**
-   * The maximum throughput in commands per second, which is reached with full batches. Null if the load test's batches
-   * were too small, or too similar in size, for an estimate.
-   */
+  /** The throughput with full batches. Null if the batches were too small, or too similar in size, for an estimate. */
   readonly capacityPerSecond: number | null
   /** The duration of a batch as a function of its size. Null if the function could not be fitted to the samples. */
   readonly batchTime: BatchTime | null
@@ -62,15 +55,12 @@ export interface BacklogStatistics {
   readonly batchCommandsMax: number
 }
 
-/**
- * The overload thresholds. A load test counts as overloaded if the fraction of commands that were refused, not served
- * or not sent exceeds the corresponding threshold.
- */
+/** A test counts as overloaded if more than these fractions of the commands were refused, not served or not sent. */
 const refusedFractionMax = 0.01
 const unservedFractionMax = 0.05
 const unsentFractionMax = 0.1
 
-/** Computes the measured and predicted queue statistics of a load test. Returns null if the node applied no batch during the test. */
+/** Returns null if the node applied no batch during the test. */
 export function backlogStatistics(observation: Observation, run: BacklogRun): BacklogStatistics | null {
   const { first, last, between } = observation
   const seconds = (last.at - first.at) / 1_000
@@ -116,10 +106,7 @@ export function backlogStatistics(observation: Observation, run: BacklogRun): Ba
 /** Batches smaller than this fraction of the maximum batch size are too small to predict the duration of a full batch. */
 const significantBatchFraction = 1 / 8
 
-/**
- * Estimates the throughput with full batches, in commands per second. Returns null if the observed batches were too
- * small for an estimate.
- */
+/** Estimates the commands per second with full batches. Returns null if the observed batches were too small. */
 function estimateCapacity(
   { batchCommands, batchMs }: BacklogStatistics['measured'],
   lanes: number,
@@ -132,7 +119,7 @@ function estimateCapacity(
   return batchCommands < batchCommandsMax / 2 ? null : (lanes * batchCommands * 1_000) / batchMs
 }
 
-/** Returns the reason why the load test has no steady state that the batch model could predict, or null if the test has a steady state. */
+/** Returns null if the test has a steady state, which the model can predict. */
 function explainNoSteadyState(
   { first, last, between }: Observation,
   { rate, sentPerSecond }: BacklogRun,
@@ -152,10 +139,6 @@ function explainNoSteadyState(
   return null
 }
 
-/**
- * Returns the growth of the backlog in commands per second, from the first sample to the last. Returns null if there
- * are fewer than two samples.
- */
 function growthRate(between: readonly NodeSample[]): number | null {
   const [from, to] = [between[0], between.at(-1)]
   if (from === undefined || to === undefined || to.at <= from.at) return null
@@ -173,10 +156,7 @@ function batchSamples(samples: readonly NodeSample[]): BatchSample[] {
   })
 }
 
-/**
- * Estimates the coefficient of variation of the batch durations from their histogram. Each duration is assumed to lie
- * in the middle of its bucket.
- */
+/** Estimates the coefficient of variation from the histogram. Each duration is assumed to lie in the middle of its bucket. */
 function batchTimeVariation(first: NodeSample, last: NodeSample): number {
   let count = 0
   let sum = 0

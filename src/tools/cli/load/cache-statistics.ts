@@ -11,21 +11,15 @@ import type { CacheSample, Observation } from './metrics-poller.ts'
 export interface CacheRun {
   /** The number of queries for which the node returned a successful response. */
   readonly reads: number
-  /**
-   * For each key, how often the load test's queries read the key and how often its commands wrote the key. Null if
-   * there were too many keys to count.
-   */
+  /** How often the test read and wrote each key. Null if there were too many keys to count. */
   readonly keyCounts: readonly KeyCounts[] | null
-  /** The time to live of a cached query result. Null if the query is not cached. */
+  /** Null if the query is not cached. */
   readonly ttlMs: number | null
 }
 
 export interface KeyCounts {
   readonly reads: number
-  /**
-   * The number of commands whose input contains the query parameters that form this cache key. It is 0 for all keys if
-   * the commands cannot be matched to keys.
-   */
+  /** The number of commands whose input contains this key's parameters. 0 for all keys if commands cannot be matched to keys. */
   readonly writes: number
 }
 
@@ -39,7 +33,7 @@ export interface CacheStatistics {
     readonly floorsRaisedPerSecond: number
     readonly evictions: number
   } | null
-  /** The predictions of the cache model. Null if the model does not apply to this load test, in which case `why` contains the reason. */
+  /** Null if the model does not apply, in which case `why` has the reason. */
   readonly predicted: { readonly hitRatio: number; readonly loadsPerSecond: number; readonly loadsAvoidedPerSecond: number } | null
   readonly why: string | null
   /** The number of distinct keys that were queried. Null if there were too many keys to count. */
@@ -50,12 +44,12 @@ export interface CacheStatistics {
 }
 
 /**
- * If the node's count of reads differs from this load test's count by more than this fraction, another client is
- * assumed to have sent queries too.
+ * If the node's count of reads differs from ours by more than this fraction, another client is assumed to have sent
+ * queries too.
  */
 const foreignReadsFractionMax = 0.02
 
-/** Computes the measured and predicted cache statistics of a load test. `observation` is null if no metrics of the node are available. */
+/** `observation` is null if no metrics of the node are available. */
 export function cacheStatistics(observation: Observation | null, run: CacheRun): CacheStatistics {
   const { keyCounts, ttlMs, reads } = run
   const common = { keys: keyCounts === null ? null : keyCounts.filter((key) => key.reads > 0).length, ttlMs }
@@ -122,8 +116,7 @@ export function invalidationsPerKey(keyCounts: readonly KeyCounts[], floorsRaise
   const writes = keyCounts.reduce((sum, key) => sum + key.writes, 0)
   const reads = keyCounts.reduce((sum, key) => sum + key.reads, 0)
   if (floorsRaised <= 0) return keyCounts.map(() => 0)
-  // It is unknown which cache keys the commands of other clients invalidate. Assume that each key's share of the invalidations
-  // equals its share of the reads.
+  // The keys that other clients invalidate are unknown. Assume that each key's share of invalidations equals its share of reads.
   if (writes === 0 || batches <= 0) return keyCounts.map((key) => (floorsRaised * key.reads) / reads)
   const commandsPerBatch = commands / batches
   const possible = keyCounts.map((key) => -batches * Math.expm1(commandsPerBatch * Math.log1p(-Math.min(key.writes / writes, 1 - 1e-12))))
@@ -131,10 +124,7 @@ export function invalidationsPerKey(keyCounts: readonly KeyCounts[], floorsRaise
   return possible.map((value) => value * Math.min(1, floorsRaised / sum))
 }
 
-/**
- * Returns how many query results fit into the cache, given both its entry limit and its byte limit. Assumes the current
- * average size of an entry.
- */
+/** Returns how many results fit within both the entry limit and the byte limit, at the current average size of an entry. */
 function entryCapacity({ entries, bytes, entriesMax, bytesMax }: CacheSample): number {
   return entries === 0 || bytes === 0 ? entriesMax : Math.min(entriesMax, Math.floor(bytesMax / (bytes / entries)))
 }

@@ -52,7 +52,7 @@ ${exitCodesHelp}`
 
 const defaultUrls: readonly string[] = [defaultUrl]
 
-/** Collects the values of `--url`. The first address on the command line replaces the default address. */
+/** The first address on the command line replaces the default address. */
 function collectAddress(text: string, previous: readonly string[]): readonly string[] {
   return previous === defaultUrls ? [parseAddress(text)] : [...previous, parseAddress(text)]
 }

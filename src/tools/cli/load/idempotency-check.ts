@@ -9,21 +9,16 @@
 import type { Random } from '../../../std/random.ts'
 import type { CompletedJob, Job } from './response.ts'
 
-/**
- * The maximum number of commands that are sent between a command and its repeat (a second request with the same id).
- * This bounds memory use: the number of delayed repeats is roughly this limit times the fraction of commands that are
- * repeated.
- */
+/** Bounds the memory: the number of delayed repeats is roughly this limit times the fraction of commands that are repeated. */
 const delayCommandsMax = 2_000
 
 export interface RepeatCounts {
-  /** The number of repeated commands whose second request has completed. */
+  /** The number of repeats that have completed. */
   sent: number
-  /** The number of repeated commands whose two responses were identical, byte for byte. */
   same: number
-  /** The number of repeated commands whose two responses differed. Each difference is a defect. */
+  /** Each difference is a defect. */
   different: number
-  /** The number of repeated commands that could not be compared, because at least one of the two requests returned no outcome. */
+  /** The number of repeats that could not be compared, because at least one of the two requests returned no outcome. */
   open: number
 }
 
@@ -33,7 +28,7 @@ export interface ResponseDifference {
   readonly second: string
 }
 
-/** The maximum number of differing responses that are stored for the report. Further differences are only counted. */
+/** Further differences are only counted. */
 const differencesMax = 10
 
 export class IdempotencyCheck {
@@ -43,10 +38,7 @@ export class IdempotencyCheck {
   readonly #random: Random
   readonly #ready: Job[] = []
   readonly #delayed = new Map<number, Job[]>()
-  /**
-   * The first response body of each repeated command whose second response is still pending, by command index. The
-   * value is null if the first response contained no outcome.
-   */
+  /** The first body of each pair whose second response is pending, by command index. Null if the body contained no outcome. */
   readonly #firstResponses = new Map<number, string | null>()
   readonly #planned = new Set<number>()
 
@@ -55,7 +47,7 @@ export class IdempotencyCheck {
     this.#random = random
   }
 
-  /** Decides at random whether the command is sent a second time, and when. */
+  /** Decides at random whether the command is repeated, and when. */
   planRepeat(job: Job): void {
     if (this.#fraction === 0 || !this.#random.chance(this.#fraction)) return
     this.#planned.add(job.index)
@@ -70,10 +62,7 @@ export class IdempotencyCheck {
     else bucket.push(repeatJob)
   }
 
-  /**
-   * Called when the load test sends command `index`. Some earlier commands are sent again after a delay, to check
-   * idempotency. This method marks the duplicates that are now due as ready to send.
-   */
+  /** Called when command `index` is sent. Marks the delayed repeats that are now due as ready to send. */
   releaseDue(index: number): void {
     const bucket = this.#delayed.get(index)
     if (bucket === undefined) return
@@ -81,10 +70,6 @@ export class IdempotencyCheck {
     for (const job of bucket) this.#ready.push(job)
   }
 
-  /**
-   * Marks all delayed repeats (commands that are resent to check idempotency) as ready to send. Called when the load
-   * run has no more new commands.
-   */
   releaseAll(): void {
     for (const index of [...this.#delayed.keys()].sort((a, b) => a - b)) this.releaseDue(index)
   }
@@ -94,10 +79,7 @@ export class IdempotencyCheck {
     return job === undefined ? undefined : { ...job, dueAt: now }
   }
 
-  /**
-   * Records the response to a command or to its repeat, which may arrive in either order. Compares the two responses
-   * once both have arrived.
-   */
+  /** The responses to a command and to its repeat may arrive in either order. */
   onCompleted({ job, response }: CompletedJob): void {
     if (!this.#planned.has(job.index)) return
     if (job.repeat) this.counts.sent += 1

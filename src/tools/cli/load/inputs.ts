@@ -24,10 +24,7 @@ export interface InputFlags {
   readonly from?: string
 }
 
-/**
- * Opens the source of inputs that the flags specify. Throws an error with the code 'usage', 'input-invalid',
- * 'file-missing' or 'generator-missing'.
- */
+/** Throws 'usage', 'input-invalid', 'file-missing' or 'generator-missing'. */
 export async function openInputs({ input, generator, from }: InputFlags, random: Random): Promise<NextInput> {
   const sourceCount = [input, generator, from].filter((source) => source !== undefined).length
   if (sourceCount !== 1)
@@ -42,10 +39,7 @@ export async function openInputs({ input, generator, from }: InputFlags, random:
   return lineInputs(file)
 }
 
-/**
- * Generates inputs by evaluating a JavaScript expression that may use the variables `i` and `random`. JSON text is also
- * a valid expression. Throws 'input-invalid' if the expression is invalid.
- */
+/** The expression may use the variables `i` and `random`. JSON text is also an expression. Throws 'input-invalid'. */
 export function expressionInputs(flag: string, text: string, random: Random): NextInput {
   try {
     return generatorInputs(flag, new Function('i', 'random', `return (${text}\n)`) as InputGenerator, random)
@@ -78,7 +72,6 @@ function generatorInputs(label: string, generator: InputGenerator, random: Rando
   }
 }
 
-/** The maximum length of an input line. */
 const lineBytesMax = 64 * 1024 ** 2
 
 /**

@@ -25,18 +25,14 @@ export interface LoadOptions {
   readonly next: (index: number) => string | null | Promise<string | null>
   /** Returns the Idempotency-Key of command `index`. Not called for queries. */
   readonly idOf: (index: number) => string
-  /** Returns whether the request at `index` is a command or a query. By default, all requests are commands. */
+  /** By default, all requests are commands. */
   readonly kindOf?: ((index: number) => JobKind) | undefined
-  /** The maximum number of commands to send. By default, the load test continues until `next` returns null or `durationMs` has elapsed. */
+  /** By default, the test continues until `next` returns null or `durationMs` has elapsed. */
   readonly commandsMax?: number | undefined
   /** The time after which no new commands are sent. By default, there is no time limit. */
   readonly durationMs?: number | undefined
-  /** The maximum number of concurrent requests. */
   readonly connections: number
-  /**
-   * The target rate in commands per second. Omit it for a closed-loop load test, in which each connection waits for a
-   * response before it sends its next command.
-   */
+  /** The target rate in commands per second. Omit it for a closed loop. */
   readonly rate?: number | undefined
   /** The fraction of commands that are sent a second time to check idempotency, from 0 to 1. */
   readonly repeat: number
@@ -45,9 +41,8 @@ export interface LoadOptions {
   readonly retryForMs: number
   /** Aborting this signal stops the sending of commands. Requests in flight are still awaited, but are not retried. */
   readonly signal?: AbortSignal | undefined
-  /** Called once per command with its final response. If the command is repeated to check idempotency, also called for the repeat. */
+  /** Called with the final response of each command, and of each repeat. */
   readonly onResponse: (completed: CompletedJob) => void
-  /** Called for every failed attempt that will be retried. */
   readonly onRetry?: ((response: JobResponse, job: Job) => void) | undefined
 }
 
@@ -60,20 +55,13 @@ export interface LoadResult {
   readonly differences: readonly ResponseDifference[]
 }
 
-/** The resolution of the timer that schedules commands in an open-loop (fixed-rate) load test, in milliseconds. */
+/** The resolution of the timer that schedules commands in an open loop. */
 const tickMs = 1
-/**
- * The minimum time that a load test waits for its input source to supply the next command's input, in milliseconds. It
- * applies even if the test is due to end sooner.
- */
+/** The next input is awaited at least this long, even if the test is due to end sooner. */
 const inputWaitMsMin = 250
-/** The maximum delay that `setTimeout` supports, in milliseconds. */
 const timerMsMax = 2 ** 31 - 1
 
-/**
- * Generates the load, and resolves when every command that was sent has received its final response. Rejects only if
- * `next`, `idOf` or `onResponse` throws.
- */
+/** Resolves when every command that was sent has its final response. Rejects only if `next`, `idOf` or `onResponse` throws. */
 export function runLoad(options: LoadOptions): Promise<LoadResult> {
   return new LoadGenerator(options).run()
 }
@@ -86,9 +74,8 @@ class LoadGenerator {
   #issued = 0
   #queries = 0
   #exhausted = false
-  /** True while the load generator waits for the next input, which `options.next` returned as a promise. */
   #isAwaitingInput = false
-  /** A load test request that has not been sent yet, and whose input the load generator had to await from `options.next`. */
+  /** A job that has not been sent yet, and whose input had to be awaited. */
   #awaitedJob: Job | undefined
   #timer: NodeJS.Timeout | null = null
   #resolve: ((result: LoadResult) => void) | null = null
@@ -112,10 +99,7 @@ class LoadGenerator {
     })
   }
 
-  /**
-   * Uses the free connections to send the commands whose scheduled time has come. Finishes the load test when nothing
-   * is left to send or in flight.
-   */
+  /** Sends the due commands on the free connections. Finishes the test when nothing is left to send or in flight. */
   readonly #pump = (): void => {
     try {
       while (this.#freeConnections > 0) {
@@ -151,10 +135,7 @@ class LoadGenerator {
     })
   }
 
-  /**
-   * Returns the commands for the next request: first those that are ready to be resent to check idempotency, then the
-   * new commands whose scheduled time has come.
-   */
+  /** Returns the commands for the next request: first the repeats that are ready, then the new commands that are due. */
   #takeDueJobs(): Job[] {
     const jobs: Job[] = []
     const max = this.#options.sender.commandsMax
@@ -186,8 +167,7 @@ class LoadGenerator {
     if (input === null) return this.#endAndTakeRepeat()
     if (typeof input === 'string') return this.#issue(index, input, dueAt)
     this.#isAwaitingInput = true
-    // The source of the command inputs may stay silent for a long time. The timeout makes sure that the load test still ends
-    // after its duration.
+    // The source of the inputs may stay silent for a long time, but the test must still end after its duration.
     const remainingMs = Math.max(this.#startedAt + durationMs - now, inputWaitMsMin)
     const bounded = remainingMs > timerMsMax ? input : withTimeout(input, remainingMs, () => null)
     bounded
@@ -234,7 +214,6 @@ class LoadGenerator {
     return job
   }
 
-  /** Sends the commands of one request, and retries them until each command has its final response. */
   #send(jobs: readonly Job[]): Promise<void> {
     const { sender, retryForMs, signal, onResponse, onRetry = () => {} } = this.#options
     const sentAt = performance.now()

@@ -21,10 +21,7 @@ export interface NodeSample {
   readonly batches: number
   readonly batchCommands: number
   readonly batchMs: number
-  /**
-   * The histogram of batch durations. Each bucket has its upper bound in milliseconds and its number of batches. The
-   * counts are not cumulative.
-   */
+  /** The histogram of batch durations. The counts are not cumulative. */
   readonly batchTimes: readonly (readonly [upToMs: number, batches: number])[]
   readonly oldestWaitMs: number
   readonly inFlight: number
@@ -50,15 +47,14 @@ export interface CacheSample {
 export interface Observation {
   readonly first: NodeSample
   readonly last: NodeSample
-  /** The metrics samples taken during the load test, between `first` and `last`, in chronological order. */
+  /** In chronological order. */
   readonly between: readonly NodeSample[]
 }
 
-/** The initial interval between two scrapes, in milliseconds. */
+/** The initial interval between two scrapes. */
 const pollMs = 250
-/** The maximum number of stored samples. At this limit, every second sample is discarded and the polling interval is doubled. */
+/** At this limit, every second sample is discarded and the polling interval is doubled. */
 const samplesMax = 400
-/** The error codes with which a node refuses a command for lack of capacity. */
 const refusalCodes = new Set(['overloaded', 'queue-full', 'queue-slow'])
 
 export class MetricsPoller {
@@ -80,7 +76,7 @@ export class MetricsPoller {
     return first === null ? null : new MetricsPoller(transport, first)
   }
 
-  /** Stops polling, takes the last sample and returns all samples. Returns null if the node no longer serves its metrics. */
+  /** Takes the last sample. Returns null if the node no longer serves its metrics. */
   async finish(): Promise<Observation | null> {
     this.stop()
     await this.#lifetime.settled()
@@ -88,7 +84,6 @@ export class MetricsPoller {
     return last === null ? null : { first: this.#first, last, between: this.#between }
   }
 
-  /** Stops polling. */
   stop(): void {
     this.#lifetime.end()
   }
@@ -113,7 +108,7 @@ async function scrape(transport: Transport): Promise<NodeSample | null> {
   return reply.status === 200 ? parseNodeSample(reply.text, (at + performance.now()) / 2) : null
 }
 
-/** Parses the response of /metrics. Returns null if the text does not come from a Headrace node of this version. */
+/** Returns null if the text does not come from a Headrace node of this version. */
 export function parseNodeSample(text: string, at: number): NodeSample | null {
   const samples = parseSamples(text, 'headrace_')
   const batchCommandsMax = sumOf(samples, 'headrace_batch_commands_max')
@@ -154,7 +149,7 @@ export function parseNodeSample(text: string, at: number): NodeSample | null {
   }
 }
 
-/** Sums a metric over all series whose labels match. A series that has counted nothing yet is absent from the scrape, and contributes 0. */
+/** A series that has counted nothing yet is absent from the scrape, and contributes 0. */
 function sumOf(
   samples: readonly MetricSample[],
   name: string,

@@ -44,7 +44,6 @@ export interface WatchedNode {
 export interface NodeDistribution {
   readonly measured: readonly {
     readonly name: string
-    /** True if this node was the owner, which applies the commands. */
     readonly owner: boolean
     readonly requests: number
     /** The fraction of the time in which the node's edges were busy. Null if the edge runs inside the owner process. */
@@ -53,35 +52,30 @@ export interface NodeDistribution {
     readonly ownerBusy: number
   }[]
   readonly predicted: {
-    /** The expected number of requests per node: the total number of requests divided by the number of nodes. */
     readonly requests: number
     /**
-     * The standard deviation of a node's request count if a load balancer assigns individual requests, connections or
-     * keys to nodes at random. `keys` is null if the keys were not counted.
+     * The standard deviation of a node's count if requests, connections or keys are assigned at random. `keys` is null
+     * if uncounted.
      */
     readonly deviation: { readonly requests: number; readonly connections: number; readonly keys: number | null }
   }
   readonly costs: NodeCosts
 }
 
-/** The processing costs measured in a load test, in milliseconds of a single process's time. */
 export interface NodeCosts {
   /** The average number of edge processes per node. */
   readonly edges: number
   /** The time that an edge spends on one request. Null if the edge runs inside the owner process. */
   readonly requestMs: number | null
   /**
-   * The owner's fixed time per batch, regardless of the batch's contents. `commandMs` is the additional time per
-   * command. Both are null if the owner applied no commands.
+   * The owner's fixed time per batch. `commandMs` is the additional time per command. Both are null if it applied no
+   * commands.
    */
   readonly batchMs: number | null
   readonly commandMs: number | null
 }
 
-/**
- * Describes what a load balancer may have distributed over the nodes during a load test: the number of connections, and
- * the number of requests per key. A key here is one set of parameter values of the load test's query.
- */
+/** What a load balancer may have distributed over the nodes. A key here is one set of parameter values of the test's query. */
 export interface BalancedRun {
   readonly connections: number
   /** The number of requests for each key. Null if the keys were not counted. */
@@ -101,10 +95,7 @@ export class NodeDistributionMonitor {
     this.#nodes = nodes
   }
 
-  /**
-   * Reads the initial counters of all nodes that the node at `options.url` lists. If that node returns no list, only
-   * that node is monitored.
-   */
+  /** Monitors all nodes that the node at `options.url` lists, or only that node if it returns no list. */
   static async start(options: RemoteOptions): Promise<NodeDistributionMonitor> {
     const singleNode: ListedNode = { name: options.url, url: options.url, state: 'ready', owner: true }
     const { nodes = [] } = await requestNodeJson<{ nodes?: readonly ListedNode[] }>(options, 'GET', '/admin/nodes').catch(() => ({
@@ -115,10 +106,7 @@ export class NodeDistributionMonitor {
     return new NodeDistributionMonitor(baselines.flatMap(({ node, first }) => (first === null ? [] : [{ node, first }])))
   }
 
-  /**
-   * Reads each node's final request counters, and computes how the requests were distributed over the nodes. Returns
-   * null if no node reports its counters, or if a node restarted during the load test.
-   */
+  /** Returns null if no node reports its counters, or if a node restarted during the test. */
   async finish(run: BalancedRun): Promise<NodeDistribution | null> {
     const ms = performance.now() - this.#startedAt
     const nodes = await Promise.all(
@@ -136,7 +124,7 @@ async function scrapeCounts(node: ListedNode): Promise<NodeCounts | null> {
   return reply?.status === 200 ? parseCounts(reply.text) : null
 }
 
-/** Parses the response of /metrics. Returns null if the text does not come from a Headrace node of this version. */
+/** Returns null if the text does not come from a Headrace node of this version. */
 function parseCounts(text: string): NodeCounts | null {
   const samples = parseSamples(text, 'headrace_')
   const sum = (name: string, matchesLabels: (labels: MetricSample['labels']) => boolean = () => true): number =>
@@ -204,10 +192,7 @@ function computeDistribution(nodes: readonly WatchedNode[], ms: number, { connec
 /** A difference of more than this many standard deviations is not attributed to chance. */
 const deviationsMax = 3
 
-/**
- * Returns a sentence that explains why some nodes received more or fewer requests than an even share. Returns null if
- * the distribution was even.
- */
+/** Explains why some nodes received more or fewer requests than an even share. Returns null if the distribution was even. */
 export function explainImbalance({ measured, predicted: { requests, deviation } }: NodeDistribution): string | null {
   const differenceMax = Math.max(...measured.map((node) => Math.abs(node.requests - requests)))
   const explains = (expectedDeviation: number | null): boolean =>

@@ -9,10 +9,10 @@ import type { Transport } from './transport.ts'
 /** A query as described in the node's OpenAPI document. */
 export interface QueryDescription {
   readonly name: string
-  /** The names of the query's parameters. Null if the node does not describe them. */
+  /** Null if the node does not describe the query's parameters. */
   readonly parameters: readonly string[] | null
   readonly required: readonly string[] | null
-  /** How long the query's results are cached, in milliseconds. Null if the query is not cached, or if the node does not report the time. */
+  /** Null if the query is not cached, or if the node does not report the time. */
   readonly ttlMs: number | null
 }
 
@@ -23,11 +23,7 @@ interface PreflightTargets {
 
 type Paths = Readonly<Record<string, { readonly get?: Readonly<Record<string, unknown>> }>>
 
-/**
- * Checks that the node is reachable, and that its app defines the command and the query of the load test. Returns the
- * query's description, or null if the load test has no query. Throws 'node-unreachable', 'command-unknown' or
- * 'query-unknown'.
- */
+/** Returns null if the test has no query. Throws 'node-unreachable', 'command-unknown' or 'query-unknown'. */
 export async function runPreflight(
   transport: Transport,
   url: string,
@@ -43,8 +39,7 @@ export async function runPreflight(
     )
   if (reply.redirect?.to.endsWith('/openapi.json') === true) throw redirectError(reply.redirect, reply.url, '/openapi.json')
   const described = documentOf(reply.text)?.['paths']
-  // If the OpenAPI document is unavailable, for example because a proxy hides it, assume that the node has the command and the
-  // query that the load test uses.
+  // A proxy may hide the OpenAPI document. In that case, assume that the node has the command and the query.
   const paths = reply.status === 200 && typeof described === 'object' && described !== null ? (described as Paths) : {}
   if (command !== null) requireRoute(url, 'command', paths, command)
   if (query === null) return null
@@ -77,8 +72,7 @@ function parseQueryDescription(name: string, get: Readonly<Record<string, unknow
   const list = Array.isArray(get?.['parameters']) ? (get['parameters'] as Parameter[]) : []
   const parameters = list.filter((each) => each.in === 'query' && typeof each.name === 'string' && each.name !== '$input')
   const cache = get?.['x-headrace-cache'] as { readonly ttlMs?: unknown } | undefined
-  // A query's parameter list is empty not only if it has no parameters, but also if the app's schema library cannot describe its
-  // schemas. So treat an empty list as unknown.
+  // An empty list counts as unknown, because the list is also empty if the app's schema library cannot describe its schemas.
   const hasParameters = parameters.length > 0
   return {
     name,

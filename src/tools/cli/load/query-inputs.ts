@@ -8,7 +8,7 @@ import type { KeyCounts } from './cache-statistics.ts'
 import type { QueryDescription } from './preflight.ts'
 import type { NextInput } from './inputs.ts'
 
-/** The maximum number of distinct keys that are counted. With more keys, the report makes no cache prediction. */
+/** With more distinct keys, the report makes no cache prediction. */
 const keysMax = 500_000
 
 export class QueryInputs {
@@ -42,17 +42,14 @@ export class QueryInputs {
     return queryString
   }
 
-  /**
-   * Called for each command that the load test sends. If the command's input contains the parameters of the load test's
-   * query, the command counts as a write to the data that the query reads with those parameter values.
-   */
+  /** If a command's input contains the query's parameters, the command counts as a write to that key. */
   recordWrite(input: string): void {
     if (this.#hasOverflowed) return
     const queryString = this.#toQueryString(input)
     if (queryString !== null) this.#count(queryString, 'writes')
   }
 
-  /** The number of reads and writes of each key. Null if there were too many keys to count. */
+  /** Null if there were too many keys to count. */
   get keyCounts(): readonly KeyCounts[] | null {
     return this.#hasOverflowed ? null : [...this.#counts.values()]
   }
@@ -64,7 +61,7 @@ export class QueryInputs {
     else this.#hasOverflowed = true
   }
 
-  /** Converts an input to a URL query string. Returns null if the input lacks a required parameter of the query. */
+  /** Returns null if the input lacks a required parameter of the query. */
   #toQueryString(input: string): string | null {
     const { parameters, required } = this.#query
     const document = parseJson(input, { name: 'An input' })

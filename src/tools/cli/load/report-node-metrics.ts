@@ -41,10 +41,7 @@ export function printCache(terminal: Terminal, statistics: CacheStatistics, cach
   if (why !== null) terminal.print(`  ${measured === null ? '' : 'Not predicted. '}${why}`)
 }
 
-/**
- * Prints the statistics of the command queue. `isClosedLoop` is true if each connection waited for a response before it
- * sent its next command.
- */
+/** `isClosedLoop` is true if each connection waited for a response before it sent its next command. */
 export function printQueue(terminal: Terminal, statistics: BacklogStatistics, isClosedLoop: boolean): void {
   const { measured, predicted, why, capacityPerSecond, batchTime, batchCommandsMax } = statistics
   printTitle(terminal, 'Queue', true)
@@ -74,7 +71,6 @@ export function printQueue(terminal: Terminal, statistics: BacklogStatistics, is
   else if (isClosedLoop) terminal.print(`  ${terminal.style('dim', 'closed loop: the model assumes that commands arrive at random')}`)
 }
 
-/** Prints the number of requests that each node received. */
 export function printNodes(terminal: Terminal, statistics: NodeDistribution): void {
   const { measured, predicted } = statistics
   printTitle(terminal, 'Requests per node', true)
@@ -114,6 +110,5 @@ function formatBatchTime(time: BacklogStatistics['batchTime']): string {
   return time === null ? '' : `${formatDuration(time.fixedMs)} + ${formatDuration(time.commandMs)} each`
 }
 
-/** Formats a rate with one decimal place if it is below 100, and as an integer otherwise. */
 const formatRate = (value: number): string => (value < 100 ? formatDecimal(value) : formatCount(value))
 const formatDecimal = (value: number): string => (value < 100 ? value.toFixed(1) : formatCount(value))

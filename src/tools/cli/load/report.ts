@@ -47,7 +47,6 @@ export function printSummary(terminal: Terminal, summary: LoadSummary): void {
   printLatency(terminal, 'Latency', summary)
 }
 
-/** Prints the results of the load test's queries. */
 export function printReads(terminal: Terminal, summary: ReadSummary): void {
   const { query, requests, answers: responses, throughput, elapsedMs } = summary
   terminal.print()

@@ -9,20 +9,19 @@ import { parseReply, parseResponse, transportErrorResponse, type JobResponse, ty
 import type { Transport } from './transport.ts'
 
 export interface SendOptions {
-  /** How long a request that gets no final response is retried, in milliseconds. */
+  /** How long a request that gets no final response is retried. */
   readonly timeoutMs: number
   /** Aborting this signal stops the retries. A request in flight is still awaited. */
   readonly signal?: AbortSignal | undefined
-  /** Called with the final response of each job (a command or a query). */
+  /** Called with the final response of each job. */
   readonly onResponse: (response: JobResponse, job: Job) => void
-  /** Called for each response that causes a job (a command or a query) to be retried. */
+  /** Called for each response that causes a retry. */
   readonly onRetry: (response: JobResponse, job: Job) => void
 }
 
 export interface Sender {
-  /** The maximum number of commands in one request. */
   readonly commandsMax: number
-  /** Sends the commands or queries, and resolves when each of them has its final response. */
+  /** Resolves when each job has its final response. */
   send(jobs: readonly Job[], options: SendOptions): Promise<void>
 }
 
@@ -30,10 +29,7 @@ export interface SenderOptions {
   readonly command: string
 }
 
-/**
- * A response has no overall timeout, because it may be large and slow. The connection's own timeouts limit the pauses
- * within a response.
- */
+/** A response may be large and slow, so it has no overall timeout. The connection's own timeouts limit the pauses within it. */
 const replyMsMax = Number.POSITIVE_INFINITY
 
 type RequestTarget = Pick<Request<unknown>, 'method' | 'path' | 'headers' | 'body'>
@@ -56,7 +52,6 @@ function oneJobSender(transport: Transport, targetOf: (job: Job) => RequestTarge
   }
 }
 
-/** Creates a sender that sends one command per request, with the command's id in the Idempotency-Key header. */
 export function singleSender(transport: Transport, { command }: SenderOptions): Sender {
   const path = commandPath(command)
   return oneJobSender(transport, ({ id, input }) => ({
@@ -67,7 +62,6 @@ export function singleSender(transport: Transport, { command }: SenderOptions): 
   }))
 }
 
-/** Creates a sender that sends one query per GET request, with the parameters in the URL. */
 export function querySender(transport: Transport, query: string): Sender {
   const path = `/queries/${encodeURIComponent(query)}`
   return oneJobSender(transport, ({ input }) => ({
@@ -82,10 +76,7 @@ function commandPath(command: string): string {
   return `/commands/${encodeURIComponent(command)}`
 }
 
-/**
- * Classifies the response to a query by its HTTP status alone. A query may return any JSON, including JSON that looks
- * like a command's outcome.
- */
+/** Uses only the HTTP status, because a query may return any JSON, including JSON that looks like an outcome. */
 const parseQueryReply: typeof parseReply = (reply) => {
   const response = parseReply(reply)
   if (reply.status === 200) return { ...response, kind: 'committed', code: null, position: null }
@@ -95,10 +86,7 @@ const parseQueryReply: typeof parseReply = (reply) => {
 const retryMsMin = 20
 const retryMsMax = 1_000
 
-/**
- * Creates a sender that sends many commands in one request, each on a line with its id. A command is resent only if it
- * got no response, or a response with a retryable status, such as a refusal for lack of capacity.
- */
+/** A command is resent only if it got no response, or a retryable status, such as a refusal for lack of capacity. */
 export function bulkSender(transport: Transport, { command }: SenderOptions, commandsMax: number): Sender {
   const path = commandPath(command)
   const headers = { 'content-type': 'application/x-ndjson' }
@@ -146,17 +134,14 @@ export function bulkSender(transport: Transport, { command }: SenderOptions, com
 
 const missingLineError = Object.assign(new Error('the bulk request ended before this line'), { code: 'line-unanswered' })
 
-/**
- * Parses one line of a bulk response. The line is an outcome, a `pending` response, or a problem document that contains
- * the HTTP status.
- */
+/** The line is an outcome, a `pending` response, or a problem document that contains the HTTP status. */
 function parseBulkLine(line: string): JobResponse {
   if (line === '') return transportErrorResponse(missingLineError)
   const status = documentOf(line)?.['status']
   return parseResponse(typeof status === 'number' ? status : status === 'pending' ? 202 : 200, line)
 }
 
-/** Combines a sender for commands with a sender for queries. Both senders must send only one command or query per request. */
+/** Both senders must send only one job per request. */
 export function mixedSender(commands: Sender, queries: Sender): Sender {
   return {
     commandsMax: 1,

@@ -17,7 +17,6 @@ export interface Latency {
 }
 
 export interface HistogramBar {
-  /** The upper bound of the histogram bar, in milliseconds. */
   readonly upToMs: number
   readonly count: number
 }
@@ -43,7 +42,6 @@ export interface LoadSummary {
   readonly histogram: readonly HistogramBar[]
 }
 
-/** A summary of the queries that a load test sent. */
 export interface ReadSummary {
   readonly query: string
   readonly requests: number
@@ -56,10 +54,10 @@ export interface ReadSummary {
   readonly histogram: readonly HistogramBar[]
 }
 
-/** The highest latency that the histogram distinguishes, in microseconds: one hour. */
+/** One hour. */
 const latencyMaxUs = 3_600_000_000
 
-/** The upper bounds of the histogram bars, in milliseconds. Up to 10 seconds, they are 1, 2 and 5 times each power of ten. */
+/** The upper bounds of the histogram bars. */
 const barEndsMs = [0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 3_600_000]
 
 export class ResponseStatistics {
@@ -87,7 +85,6 @@ export class ResponseStatistics {
     return this.#completed
   }
 
-  /** Returns the number of responses of the given kind. */
   count(kind: ResponseKind): number {
     let sum = 0
     for (const count of this.#codes[kind].values()) sum += count
@@ -105,10 +102,7 @@ export class ResponseStatistics {
     return this.#histogram.totalCount === 0 ? Number.NaN : this.#histogram.getValueAtPercentile(percent) / 1000
   }
 
-  /**
-   * Records a completed request. Commands that were deliberately sent a second time are ignored, because
-   * `IdempotencyCheck` handles them. Their outcomes are already stored, so they would make the latency look too good.
-   */
+  /** Ignores repeats, which `IdempotencyCheck` handles. Their outcomes are already stored, so the latency would look too good. */
   add({ job, response, completedAt }: CompletedJob): void {
     if (job.repeat) return
     this.#completed += 1
@@ -125,7 +119,7 @@ export class ResponseStatistics {
     increment(this.#retries, response.status === 0 ? (response.code ?? 'unknown') : `${response.status} ${response.code ?? ''}`.trim())
   }
 
-  /** Summarizes the queries of a load test. Call this only on an instance that recorded responses to queries. */
+  /** Call this only on an instance that recorded responses to queries. */
   readSummary(query: string, result: LoadResult): ReadSummary {
     const { elapsedMs, throughput, answers: responses, retries, latencyMs, histogram } = this.summary(result)
     const { committed: succeeded, problem, transport } = responses
@@ -175,16 +169,12 @@ export class ResponseStatistics {
   }
 }
 
-/**
- * Returns true if every command was committed, rejected or accepted as pending, and no repeated command received two
- * different responses.
- */
+/** Returns true if every command was committed, rejected or accepted as pending, and no repeat received a different response. */
 export function isClean(summary: LoadSummary): boolean {
   const { failed, problem, transport } = summary.answers
   return total(failed) + total(problem) + total(transport) + summary.repeats.different === 0
 }
 
-/** Returns true if every query received a successful response. */
 export function isReadClean({ answers: { problem, transport } }: ReadSummary): boolean {
   return total(problem) + total(transport) === 0
 }

@@ -8,19 +8,13 @@ export type JobKind = 'command' | 'query'
 /** A command or a query to send. A command has the same id and input in every attempt. A query has no id. */
 export interface Job {
   readonly kind: JobKind
-  /**
-   * The sequence number of this request in the load run, starting at 0 and shared by commands and queries. A repeated
-   * command has the same index as the original.
-   */
+  /** Starts at 0, and is shared by commands and queries. A repeat has the same index as the original. */
   readonly index: number
   /** The Idempotency-Key of a command. Empty for a query. */
   readonly id: string
   /** The input of a command as JSON text, or the parameters of a query as a URL query string. */
   readonly input: string
-  /**
-   * The time at which the load test was scheduled to send this request, in milliseconds on the monotonic clock. Latency
-   * is measured from this time.
-   */
+  /** When the job was scheduled to be sent, on the monotonic clock. Latency is measured from this time. */
   readonly dueAt: number
   /** True if this job deliberately sends a command a second time, to check idempotency. */
   readonly repeat: boolean
@@ -56,7 +50,6 @@ export interface JobResponse {
 export interface CompletedJob {
   readonly job: Job
   readonly response: JobResponse
-  /** The time at which the first attempt was sent. */
   readonly sentAt: number
   readonly completedAt: number
 }
@@ -65,15 +58,14 @@ export function parseReply({ status, text, error }: Reply): JobResponse {
   return status === 0 ? transportErrorResponse(error) : parseResponse(status, text)
 }
 
-/** Classifies a response whose body was received completely. `status` is the HTTP status, or the status of one line of a bulk response. */
+/** The body must be complete. `status` is the HTTP status, or the status of one line of a bulk response. */
 export function parseResponse(status: number, body: string): JobResponse {
   const document = documentOf(body)
   const code = typeof document?.['code'] === 'string' ? document['code'] : null
   const position = typeof document?.['position'] === 'number' ? document['position'] : null
   const outcomeStatus = document?.['status']
   if (status === 202) return { kind: 'pending', code: null, status, body, position }
-  // A command that became a dead letter gets status 500 with its outcome. The `status` field of an outcome is a string, whereas
-  // that of a problem document is a number.
+  // A dead letter gets status 500 with its outcome. The field `status` is a string there, but a number in a problem document.
   if ((status === 200 || status === 500) && (outcomeStatus === 'committed' || outcomeStatus === 'rejected' || outcomeStatus === 'failed')) {
     return { kind: outcomeStatus, code, status, body, position }
   }

@@ -55,7 +55,6 @@ interface RequestMix {
   readonly perCommand: number
 }
 
-/** Runs `headrace load`, and resolves with the exit code. */
 export async function load(terminal: Terminal, flags: LoadFlags, command: string | null): Promise<number> {
   refuseTenant(flags.tenant)
   const options = withoutOldLoadFlags(flags)
@@ -158,12 +157,12 @@ interface FinishedRun {
   readonly queryStatistics: ResponseStatistics
   readonly reads: QueryInputs | null
   readonly queryDescription: QueryDescription | null
-  /** The samples of the node's metrics. Null if no metrics are available. */
+  /** Null if no metrics are available. */
   readonly observation: Observation | null
   readonly nodes: NodeDistribution | null
 }
 
-/** Prints the results of a load test. Returns true if the test had no errors. */
+/** Returns true if the test had no errors. */
 function printResults(terminal: Terminal, options: LoadFlags, run: FinishedRun): boolean {
   const { mix, result, reads, observation, nodes } = run
   const { command, query } = mix
@@ -224,10 +223,7 @@ function parseMix({ query, queryInput, queriesPerCommand, bulk }: LoadFlags, com
   return { command, query: query ?? null, perCommand: query === undefined || command === null ? 0 : (queriesPerCommand ?? 1) }
 }
 
-/**
- * Opens the source of query parameters. This is the `--query-input` expression if there is one. Otherwise the source of
- * the command inputs is opened again, and generates new values.
- */
+/** Without `--query-input`, the source of the command inputs is opened again, and generates new values. */
 async function openQueryInputs(options: LoadFlags, { command }: RequestMix, random: Random): Promise<NextInput> {
   if (options.queryInput !== undefined) return expressionInputs('--query-input', options.queryInput, random)
   if (command !== null && options.from !== undefined)
@@ -242,10 +238,7 @@ function createSender(transport: Transport, { command, query }: RequestMix, bulk
   return queries === null ? commands : mixedSender(commands, queries)
 }
 
-/**
- * Merges the command inputs and the query parameters into one sequence. Each of the two sources is called with its own
- * consecutive indexes.
- */
+/** Each of the two sources is called with its own consecutive indexes. */
 function interleaveInputs(
   inputs: NextInput | null,
   reads: QueryInputs | null,

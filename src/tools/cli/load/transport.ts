@@ -12,9 +12,8 @@ export interface TransportOptions {
   readonly urls: readonly string[]
   /** The number of connections to keep open to each node. */
   readonly connections: number
-  /** The maximum time to wait for the response headers, and between two chunks of the body, in milliseconds. */
+  /** The maximum time to wait for the response headers, and between two chunks of the body. */
   readonly requestTimeoutMs: number
-  /** Headers that are added to every request. */
   readonly headers?: HeaderFields
 }
 
@@ -23,27 +22,21 @@ export interface Transport {
   readonly requests: RetryLoop
   /** Sends one GET request, without retries. The nodes are used in round-robin order. */
   get(path: string): Promise<Reply>
-  /** Excludes a node from new requests, or includes it again. This imitates a load balancer, which skips a node that is not ready. */
+  /** Imitates a load balancer, which skips a node that is not ready. */
   setExcluded(url: string, isExcluded: boolean): void
   /** Closes all connections immediately, which aborts the requests in flight. */
   close(): Promise<void>
 }
 
-/** The timeout for opening a connection, in milliseconds. */
 const connectTimeoutMs = 5_000
-/** The maximum size of a response, in bytes. */
 const replyBytesMax = 256 * 1024 ** 2
 
-/** A server to which requests are sent. */
 interface Target {
   readonly pool: Pool
   isExcluded: boolean
 }
 
-/**
- * The error for a request to a node that is excluded from the load test. It imitates a refused connection, so the
- * client immediately tries another node.
- */
+/** Imitates a refused connection, so that the client immediately tries another node. */
 const excludedError = Object.assign(new Error('it is left out'), { code: 'ECONNREFUSED' })
 
 export function createTransport({ urls, connections, requestTimeoutMs, headers: fixedHeaders = {} }: TransportOptions): Transport {
@@ -73,7 +66,7 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
   }
   let getCount = 0
   return {
-    // The retry budget is unlimited. A load test must keep up its load, so refused requests are retried no matter how many there are.
+    // A load test must keep up its load, so refused requests are retried no matter how many there are.
     requests: new RetryLoop({ urls, fetch, retryShare: Number.POSITIVE_INFINITY }),
     get(path) {
       const url = urls[getCount++ % urls.length] as string
@@ -86,7 +79,6 @@ export function createTransport({ urls, connections, requestTimeoutMs, headers: 
   }
 }
 
-/** Returns the part of a URL before its path. */
 function originOf(url: string): string {
   const path = url.indexOf('/', 'https://'.length)
   return path === -1 ? url : url.slice(0, path)

@@ -26,7 +26,6 @@ export interface BreakFlags extends LockFlags {
   readonly yes?: boolean
 }
 
-/** Runs `headrace lock ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   return withEngine(flags, async (engine) => {
     // Fetch one more lock than is shown, to detect whether the list is truncated.
@@ -50,7 +49,7 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   })
 }
 
-/** Returns one table row for each holder of the lock. Only the first row shows the lock's key, its kind and its number of waiters. */
+/** Returns one row for each holder. Only the first row shows the key, the kind and the number of waiters. */
 function formatRows(terminal: Terminal, lock: LockListing): string[][] {
   const waiting = lock.waiting === 0 ? '0' : terminal.style('yellow', formatCount(lock.waiting))
   if (lock.holders.length === 0) return [[lock.key, formatKind(lock), terminal.style('dim', 'nobody'), '', '', waiting]]
@@ -66,7 +65,6 @@ function formatRows(terminal: Terminal, lock: LockListing): string[][] {
 
 const formatKind = ({ kind, limit }: LockListing): string => (kind === 'semaphore' ? `semaphore of ${limit}` : kind)
 
-/** Runs `headrace lock show`, and resolves with the exit code. */
 export function show(terminal: Terminal, flags: LockFlags, key: string): Promise<number> {
   return withEngine(flags, async (engine) => {
     const lock = await requireLock(engine, key)
@@ -76,7 +74,6 @@ export function show(terminal: Terminal, flags: LockFlags, key: string): Promise
   })
 }
 
-/** Runs `headrace lock break`, and resolves with the exit code. */
 export function breakCommand(terminal: Terminal, flags: BreakFlags, key: string): Promise<number> {
   const { id, yes } = flags
   return withEngine(flags, async (engine) => {
@@ -147,8 +144,7 @@ async function withEngine(flags: LockFlags, run: (engine: LockEngine) => Promise
   try {
     return await run(engine)
   } catch (error) {
-    // If the engine's SQL functions are missing, its error explains how to create them. Replace that error, because a user who
-    // only inspects locks just needs to know that the database has none.
+    // The engine's error explains how to create the missing SQL functions. A user who only inspects locks does not need that.
     if (!HeadraceError.is(error) || error.code === 'tables-outdated' || !error.message.includes('postgresLocksSql')) throw error
     const schema = flags.schema ?? 'public'
     throw new CliError(

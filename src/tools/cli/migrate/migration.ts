@@ -44,16 +44,15 @@ interface MigrationResult {
   readonly reached: boolean
   /** True if the migration succeeded. Null if the user requested only the checks (`--check`). */
   readonly migrated: boolean | null
-  /** Sentences that describe what `--schema` has done to move Headrace's tables to another schema (in MySQL, another database). */
+  /** Sentences that describe what `--schema` has done to move Headrace's tables. */
   readonly moved: readonly string[]
   readonly error: { readonly code: string; readonly message: string } | null
   readonly findings: readonly Finding[]
 }
 
-/** The error codes that mean that a database is unreachable. The checks are skipped after such an error, because they would fail too. */
+/** The checks are skipped after such an error, because they would fail too. */
 const unreachableCodes: ReadonlySet<string> = new Set(['engine-unavailable', 'engine-timeout'])
 
-/** Runs `headrace migrate`, and resolves with the exit code. */
 export async function migrate(terminal: Terminal, flags: MigrateFlags, file: string | undefined): Promise<number> {
   const specified = await resolveDatabases(file, flags.url)
   const { app, participants, others } = specified
@@ -170,7 +169,7 @@ async function migrateAllPartitions(
   return { error, findings }
 }
 
-/** Migrates and checks one database. Home needs other privileges than the other databases, and no prepared transactions. */
+/** Home needs other privileges than the other databases, and no prepared transactions. */
 async function migrateOne(
   { handle, shard }: Target,
   connectOptions: ConnectOptions,
@@ -212,7 +211,7 @@ async function migrateOne(
   return { ...identity, partitions, reached, migrated: onlyCheck ? null : error === null, moved, error, findings }
 }
 
-/** Moves Headrace's tables to `schema`. In PostgreSQL, the database's queue tables and lock tables are moved too. */
+/** In PostgreSQL, the database's queue tables and lock tables are moved too. */
 async function moveTables(participant: Participant, schema: string): Promise<string[]> {
   if ((await layoutIn(participant)) !== null)
     throw new HeadraceError(
@@ -224,10 +223,7 @@ async function moveTables(participant: Participant, schema: string): Promise<str
   return (await participant.move?.(schema)) ?? []
 }
 
-/**
- * Returns the error message if the database check could not connect, and null otherwise. A check that cannot connect
- * reports the error as its only finding.
- */
+/** A check that cannot connect reports the error as its only finding. */
 function findConnectionError([only, ...more]: readonly Finding[]): string | null {
   if (only === undefined || more.length > 0 || only.level !== 'error') return null
   return only.name === 'connection' || only.name === 'reachable' ? only.message : null

@@ -44,7 +44,7 @@ export async function layoutIn(participant: Participant): Promise<ServerLayout |
   }
 }
 
-/** Compares the databases with the app's file, and gives a new app its layout unless `onlyCheck` is set. Throws like `settleLayout`. */
+/** Compares the databases with the app, and gives a new app its layout unless `onlyCheck` is set. Throws like `settleLayout`. */
 export async function migrateLayout(definition: Definition, targets: readonly Target[], onlyCheck: boolean): Promise<Finding[]> {
   checkPartitionable(definition)
   const { name: app, partitions = 1, options } = definition
@@ -64,7 +64,7 @@ export async function migrateLayout(definition: Definition, targets: readonly Ta
   return [{ name: 'layout', level: 'warning', message: `${message}, not ${declared.count}.`, remedy: `Set partitions: ${count}.` }]
 }
 
-/** Migrates and checks the homes in one database. Reports only the first home with an error, because all homes have the same privileges. */
+/** Reports only the first home with an error, because all homes have the same privileges. */
 export async function migratePartitions(
   target: Target,
   app: string | undefined,

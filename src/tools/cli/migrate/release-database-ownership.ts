@@ -23,7 +23,7 @@ export interface ReleaseFlags {
 
 interface Claim {
   readonly participant: Participant
-  /** The deployment that the database belongs to. Null if the database belongs to no deployment. */
+  /** The deployment that the database belongs to, if any. */
   readonly owner: string | null
   /** The number of prepared transaction branches that the owning deployment has left in the database. */
   readonly prepared: number
@@ -31,17 +31,12 @@ interface Claim {
   readonly isHome: boolean
 }
 
-/**
- * The warning that is shown when a new home is allowed to take over the databases of a lost home. It is split into
- * lines that fit a terminal.
- */
 const warning = [
   "The next home has none of the lost home's ids, so it treats every id as new.",
   'A resent command is applied twice, so stop retries and replays before the app',
   'starts. Commands that were waiting in the lost home are not applied.',
 ]
 
-/** Runs `headrace migrate --release`, and resolves with the exit code. */
 export async function releaseDatabases(terminal: Terminal, flags: ReleaseFlags, file: string | undefined): Promise<number> {
   const { app, participants } = await resolveDatabases(file, flags.url)
   if (app === null) throw usageError('--release needs the app file.', 'headrace migrate app.ts --release')

@@ -18,7 +18,6 @@ export interface ProjectFlags {
 
 type Versions = Readonly<Record<string, string>>
 
-/** The fields of Headrace's own package.json that this file reads. */
 interface OwnPackageJson {
   /** Set by the CI workflow that publishes the package. */
   readonly published?: boolean
@@ -28,7 +27,6 @@ interface OwnPackageJson {
   readonly devDependencies: Versions
 }
 
-/** The timeout for one run of npm, in milliseconds. */
 const npmTimeoutMs = 10 * 60_000
 /** A folder that contains only these entries still counts as empty. */
 const ignoredEntries: ReadonlySet<string> = new Set(['.git', '.DS_Store', '.idea', '.vscode'])
@@ -42,8 +40,7 @@ export function createProject(terminal: Terminal, { database, install }: Project
   files.set('package.json', `${JSON.stringify(buildPackageJson(name, database, ownPackage, tarball), null, 2)}\n`)
 
   requireEmptyFolder(folder)
-  // Create the npm tarball of Headrace before writing the project's other files. If that fails, the project folder is still empty
-  // and the user can retry.
+  // Pack first. If that fails, the folder is still empty and the user can retry.
   if (tarball !== null) packHeadrace(folder, tarball)
   for (const [file, text] of files) writeFileSync(join(folder, file), text, { flag: 'wx' })
   if (install) {
@@ -99,7 +96,7 @@ function readTemplates(kind: string, name: string): [file: string, text: string]
   ])
 }
 
-/** Builds the project's package.json, with the dependency versions that Headrace is tested with. */
+/** Uses the dependency versions that Headrace is tested with. */
 function buildPackageJson(name: string, database: ProjectFlags['database'], ownPackage: OwnPackageJson, tarball: string | null): object {
   const onServer = database === 'postgres'
   const pickVersions = (versions: Versions, ...names: string[]): object => Object.fromEntries(names.map((each) => [each, versions[each]]))
@@ -146,7 +143,7 @@ function packHeadrace(folder: string, file: string): void {
   throw new CliError(exitCodes.unavailable, 'pack-failed', `Headrace cannot be packed for the project: ${failure}`)
 }
 
-/** Runs npm. Returns null on success, and otherwise the reason for the failure. */
+/** Returns null on success, and otherwise the reason for the failure. */
 function runNpm(args: readonly string[], cwd: string, environment: Versions = {}): string | null {
   const { status, stderr, error } = spawnSync('npm', [...args, '--loglevel=error'], {
     cwd,

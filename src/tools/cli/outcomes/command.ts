@@ -116,7 +116,7 @@ async function fetchOutcome(
   }
 }
 
-/** Tries the second request if the first one fails with one of the codes. If the second route is closed too, throws the first error. */
+/** Tries `second` if `first` fails with one of the codes. If the second route is closed too, throws the first error. */
 function orElse<T>(first: () => Promise<T>, codes: readonly string[], second: () => Promise<T>): Promise<T> {
   const hasCode = (error: unknown, among: readonly string[]): boolean => error instanceof CliError && among.includes(error.code)
   return first().catch((error: unknown) => {

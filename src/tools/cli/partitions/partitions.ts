@@ -25,7 +25,6 @@ const refusalCodes: ReadonlySet<string> = new Set(['resize-refused', 'partitions
 
 const shardsAreFixed = 'The number of shards is fixed. To add capacity, move whole shards to other servers.'
 
-/** Calls `use` with the app and the root of its database, and resolves with the exit code. */
 async function withApp(
   file: string | undefined,
   { url }: PartitionFlags,

@@ -10,8 +10,8 @@ import { successOfTry } from '../../../components/transaction/success-rate-model
 
 export interface Rates {
   /**
-   * The number of commands per second that one node can receive over HTTP at full utilization, including the queries
-   * that accompany the commands. If the workload has no commands, this is the number of queries per second.
+   * The commands that one node can receive at full utilization, along with their queries. Without commands, this counts
+   * queries.
    */
   readonly nodePerSecond: number
   /** The number of commands per second that the owner applies at full utilization. Null if the workload has no commands. */
@@ -29,25 +29,18 @@ export interface Plan {
   readonly owner: { readonly mostPerSecond: number; readonly waitsClimbFrom: number } | null
   /** The mean time from the acceptance of a command to its outcome, at several rates. Empty if the duration of batches is unknown. */
   readonly waits: readonly { readonly perSecond: number; readonly ms: number }[]
-  /**
-   * The app's availability for each number of databases that a command needs. Availability is the fraction of the time
-   * in which a command can be applied.
-   */
+  /** The fraction of the time in which a command can be applied, for each number of databases that it needs. */
   readonly databases: readonly { readonly databases: number; readonly available: number }[]
 }
 
 /** The fraction of the time for which a node is planned to be busy. The rest is headroom for load peaks. */
 export const nodeUtilization = 0.7
-/**
- * If the duration of batches is unknown, wait times are assumed to start climbing when the load reaches this fraction
- * of the owner's capacity. The value is 0.5, because the queueing model predicts that fraction for batches of unlimited
- * size.
- */
+/** Used if the duration of batches is unknown. The queueing model predicts this fraction for batches of unlimited size. */
 const defaultKneeFraction = 0.5
 const reportedLoadFractions = [0.1, 0.25, 0.5, 0.75, 0.9]
 const reportedDatabases = 4
 
-/** Computes the plan for `targetRate`. If `targetRate` is null, plans for the highest rate before wait times start to climb. */
+/** If `targetRate` is null, plans for the highest rate before wait times start to climb. */
 export function computePlan({ nodePerSecond, ownerPerSecond, batches }: Rates, targetRate: number | null, available: number): Plan {
   const model = batches === null ? null : { lanes: 1, batchCommandsMax: batches.commandsMax, time: batches.time, variation: 0 }
   const owner =

@@ -30,7 +30,6 @@ export interface PlanFlags {
 
 const monthMs = 30 * 86_400_000
 
-/** Runs `headrace plan`, and resolves with the exit code. */
 export async function plan(terminal: Terminal, flags: PlanFlags, file: string | null): Promise<number> {
   const { rate, nodeRate, ownerRate, retention = limitTable.outcomeRetentionMs.default, resultBytes = smallResultBytes } = flags
   const storageAt = (perSecond: number): StoragePlan => computeStoragePlan(perSecond, retention, resultBytes)
@@ -45,7 +44,7 @@ export async function plan(terminal: Terminal, flags: PlanFlags, file: string | 
   const rates: Rates = {
     nodePerSecond: nodeRate ?? (measured as Rates).nodePerSecond,
     ownerPerSecond: ownerRate ?? (measured as Rates).ownerPerSecond,
-    // If the owner's command rate comes from `--owner-rate` and not from a measurement, the duration of batches at that rate is unknown.
+    // The duration of batches is unknown at a rate that comes from `--owner-rate` instead of a measurement.
     batches: ownerRate === undefined ? (measured as Rates).batches : null,
   }
   const result = computePlan(rates, rate ?? null, flags.available)
@@ -187,5 +186,5 @@ function printPlan(
   for (const line of formatTable(rows, ['left', 'right', 'left'])) terminal.print(line)
 }
 
-/** Formats an availability as a percentage, with enough digits to distinguish 99.99 % from 99.999 %. */
+/** Keeps enough digits to distinguish 99.99 % from 99.999 %. */
 const formatAvailability = (value: number): string => `${Number((value * 100).toPrecision(5))} %`

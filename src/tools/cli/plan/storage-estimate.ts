@@ -41,10 +41,7 @@ export function computeStoragePlan(perSecond: number, retentionMs: number, resul
 
 export const homeTitles: Readonly<Record<HomeKind, string>> = { sqlite: 'SQLite', postgres: 'PostgreSQL' }
 
-/**
- * The rows of the table that shows estimated disk and memory needs, both in the output of `headrace plan` and in the
- * documentation. `cell` returns null if the row does not apply to that kind of home.
- */
+/** The documentation shows these rows too. `cell` returns null if the row does not apply to that kind of home. */
 export const storageRows: readonly (readonly [title: string, cell: (plan: HomePlan) => string | null])[] = [
   ['stored outcomes', ({ outcomes }) => formatCount(outcomes)],
   ['disk', ({ diskBytes }) => formatBytes(diskBytes)],

@@ -23,11 +23,10 @@ export interface ListFlags extends QueueFlags {
   readonly watch?: boolean
 }
 
-/** The minimum time between two samples with `--watch`, in milliseconds. */
+/** The minimum time between two samples with `--watch`. */
 const watchMsMin = 100
 const clearScreen = '\u001b[H\u001b[2J'
 
-/** Runs `headrace queue ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags, name: string | undefined): Promise<number> {
   const { interval, watch = false, group: only = [] } = flags
   if (watch && interval < watchMsMin) throw usageError(`--watch needs an --interval of at least ${watchMsMin}ms.`)
@@ -43,7 +42,7 @@ export function list(terminal: Terminal, flags: ListFlags, name: string | undefi
         now = await sampleDepths(engine, topics, only)
       }
       const rows = partitionRows(now, before)
-      // Clear the screen only on a terminal. If the output is piped, the tables are printed one after the other.
+      // If the output is piped, the tables are printed one after the other.
       if (watch && !terminal.json && process.stdout.isTTY) process.stdout.write(clearScreen)
       printRows(terminal, rows, flags.partitions === true)
       if (!watch || rows.length === 0 || isStdoutClosed()) return exitCodes.ok
@@ -131,10 +130,7 @@ const depthColumns = (terminal: Terminal): Column<Depths>[] => [
   ['oldest', 'right', ({ oldestAgeMs }) => (oldestAgeMs === null ? '–' : formatDuration(oldestAgeMs))],
 ]
 
-/**
- * Returns the table columns for the rates of incoming and outgoing messages if the queue engine reports these rates,
- * and otherwise a column for the queue's growth rate. Returns no columns if the queue was sampled only once.
- */
+/** Shows the incoming and outgoing rates if the engine reports them, and otherwise the growth. A single sample has no rates. */
 function rateColumns(rows: readonly Rates[]): Column<Rates>[] {
   if (rows.some(({ outPerSecond }) => outPerSecond !== null))
     return [

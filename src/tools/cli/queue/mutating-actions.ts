@@ -33,7 +33,6 @@ export interface RedriveFlags extends ChangeFlags {
   readonly all?: boolean
 }
 
-/** Runs `headrace queue pause` or `resume`, and resolves with the exit code. */
 export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, paused: boolean): Promise<number> {
   return withQueues(flags, async (engine) => {
     if (!engine.capabilities.pauses)
@@ -57,7 +56,6 @@ export function setPaused(terminal: Terminal, flags: ChangeFlags, name: string, 
   })
 }
 
-/** Runs `headrace queue purge`, and resolves with the exit code. */
 export function purge(terminal: Terminal, flags: PurgeFlags, name: string): Promise<number> {
   const { dead, id: ids, yes } = flags
   if (ids !== undefined && dead !== true) throw usageError('--id specifies dead letters, so it needs --dead.')
@@ -104,7 +102,6 @@ async function dropDeadLetters(
   return ids === undefined ? exitCodes.ok : reportSkippedIds(terminal, dropped, ids, peekCommand)
 }
 
-/** Runs `headrace queue redrive`, and resolves with the exit code. */
 export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): Promise<number> {
   const { id: ids, all } = flags
   if ((ids === undefined) === (all !== true))
@@ -131,7 +128,6 @@ export function redrive(terminal: Terminal, flags: RedriveFlags, name: string): 
   })
 }
 
-/** Runs `headrace queue cancel`, and resolves with the exit code. */
 export function cancel(terminal: Terminal, flags: CancelFlags, name: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic } = await openGroup(engine, name, flags.group)
@@ -144,7 +140,6 @@ export function cancel(terminal: Terminal, flags: CancelFlags, name: string): Pr
   })
 }
 
-/** Runs `headrace queue delay`, and resolves with the exit code. */
 export function delay(terminal: Terminal, flags: DelayFlags, name: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic } = await openGroup(engine, name, flags.group)

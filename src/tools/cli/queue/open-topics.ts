@@ -11,13 +11,9 @@ export interface QueueFlags {
   readonly schema?: string
 }
 
-/**
- * The timeout for one call to the queue engine, in milliseconds. It is long because an operator's action may move many
- * messages at once.
- */
+/** The timeout is long, because an operator's action may move many messages at once. */
 const callTimeoutMs = 10_000
 
-/** Opens the queue engine that the flags specify, calls `run`, and closes the engine. The queues must already exist. */
 export async function withQueues(flags: QueueFlags, run: (engine: QueueEngine) => Promise<number>): Promise<number> {
   const { url, schema } = flags
   const { engine: kind, file } = parseEngineUrl(url, 'queues', queueEngines)
@@ -42,10 +38,7 @@ async function requireCurrentQueue(file: string): Promise<void> {
     )
 }
 
-/**
- * Converts the errors that mean "not found" or "not supported", rather than an engine failure, to a `CliError` with
- * exit code 1. An invalid topic becomes a usage error.
- */
+/** "Not found" and "not supported" are no failures of the engine, so they get exit code 1. An invalid topic is a usage error. */
 function asCliError(error: unknown, schema: string): unknown {
   if (!HeadraceError.is(error)) return error
   switch (error.code) {
@@ -72,7 +65,7 @@ function asCliError(error: unknown, schema: string): unknown {
   }
 }
 
-/** Opens a topic and selects one of its consumer groups. If no group is requested, selects the topic's only group, or else 'default'. */
+/** If no group is requested, selects the topic's only group, or else 'default'. */
 export async function openGroup(
   engine: QueueEngine,
   name: string,
@@ -92,7 +85,7 @@ export async function openGroup(
   )
 }
 
-/** Opens the topic with the given name, or all topics if `name` is undefined. Never creates a topic. */
+/** Opens all topics if `name` is undefined. */
 export async function openTopics(engine: QueueEngine, name: string | undefined, groups: readonly string[]): Promise<QueueTopic[]> {
   if (engine.find !== undefined) {
     if (name === undefined)

@@ -12,7 +12,6 @@ import { openGroup, type QueueFlags, withQueues } from './open-topics.ts'
 
 export interface PeekFlags extends QueueFlags {
   readonly group?: string
-  /** The name of the partition to show. */
   readonly partition?: string
   readonly limit: number
   readonly dead?: boolean
@@ -22,10 +21,8 @@ export interface PeekFlags extends QueueFlags {
 
 const keyCharacters = 24
 const idCharacters = 36
-/** The minimum width of the column that shows message bodies or failure reasons. */
 const bodyCharactersMin = 24
 
-/** Runs `headrace queue peek`, and resolves with the exit code. */
 export function peek(terminal: Terminal, flags: PeekFlags, name: string): Promise<number> {
   if (flags.after !== undefined && flags.dead !== true) throw usageError('--after specifies a dead letter, so it needs --dead.')
   return withQueues(flags, async (engine) => {

@@ -26,10 +26,8 @@ export interface StatusFlags extends QueueFlags {
   readonly wait?: number
 }
 
-/** The maximum number of characters that are printed of a handler's progress or result. */
 const valueCharacters = 200
 
-/** Runs `headrace queue publish`, and resolves with the exit code. */
 export function publish(terminal: Terminal, flags: PublishFlags, name: string, body: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)
@@ -46,7 +44,6 @@ export function publish(terminal: Terminal, flags: PublishFlags, name: string, b
   })
 }
 
-/** Runs `headrace queue status`, and resolves with the exit code. */
 export function status(terminal: Terminal, flags: StatusFlags, name: string): Promise<number> {
   return withQueues(flags, async (engine) => {
     const { topic, group } = await openGroup(engine, name, flags.group)

@@ -11,7 +11,6 @@ export interface UpgradeFlags extends QueueFlags {
   readonly yes?: boolean
 }
 
-/** Runs `headrace queue upgrade`, and resolves with the exit code. */
 export function upgrade(terminal: Terminal, flags: UpgradeFlags, topic: string): Promise<number> {
   const { group: groups = [defaultGroup], yes } = flags
   return withQueues(flags, async (engine) => {

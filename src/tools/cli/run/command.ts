@@ -51,7 +51,7 @@ export function addRun(program: Command): void {
       } catch (error) {
         await flushAndExit(reportError(withTimes(createTerminal(json === true)), error))
       }
-      // Remove the CLI's listeners that ignore broken pipes. The user's program should get an error when its stdout or stderr is closed.
+      // The command line ignores broken pipes, but the user's program should get an error when its stdout or stderr is closed.
       for (const stream of [process.stdout, process.stderr]) stream.removeAllListeners('error')
       signalWhenOrphaned()
       try {

@@ -33,7 +33,6 @@ export interface RedriveFlags extends SagaFlags {
   readonly yes?: boolean
 }
 
-/** Runs `headrace saga ls`, and resolves with the exit code. */
 export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   const { status, name, after, limit } = flags
   if (after !== undefined && status === undefined)
@@ -56,7 +55,6 @@ export function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   })
 }
 
-/** Runs `headrace saga show`, and resolves with the exit code. */
 export function show(terminal: Terminal, flags: SagaFlags, id: string): Promise<number> {
   return withLog(flags, async (log) => {
     const run = await showRun(log, id)
@@ -67,7 +65,6 @@ export function show(terminal: Terminal, flags: SagaFlags, id: string): Promise<
   })
 }
 
-/** Runs `headrace saga redrive`, and resolves with the exit code. */
 export function redrive(terminal: Terminal, flags: RedriveFlags, ids: readonly string[]): Promise<number> {
   const { all = false, name, wait, yes } = flags
   if (all === ids.length > 0)

@@ -12,7 +12,6 @@ export interface SagaFlags {
   readonly url?: string
 }
 
-/** Opens the saga log, passes it to `run`, and closes the log afterwards. */
 export async function withLog(flags: SagaFlags, run: (log: SagaLog) => Promise<number>): Promise<number> {
   const { log, close } = await openLog(flags)
   try {
@@ -30,7 +29,6 @@ export async function withLog(flags: SagaFlags, run: (log: SagaLog) => Promise<n
   }
 }
 
-/** Returns true if the database's error message says that a table of the saga log does not exist. */
 function isMissingTable(message: string): boolean {
   return (message.includes(runTable) || message.includes(recordTable)) && /does not exist|doesn't exist/.test(message)
 }

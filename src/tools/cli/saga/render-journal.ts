@@ -5,20 +5,14 @@
 import type { RunError, RunRecord } from '../../../components/transaction/orchestrator/journal.ts'
 
 export interface JournalLine {
-  /** The position in the run's journal of the first record that this output line covers, starting at 1. */
+  /** The position of the line's first record in the journal, starting at 1. */
   readonly number: number
-  /** The name of the called step. Empty if this line of the displayed journal is about the whole run. */
+  /** Empty if the line is about the whole run. */
   readonly step: string
   readonly operation: string
-  /**
-   * The numbers of the first and the last attempt that this line of output covers. Null if the line does not describe a
-   * call to a saga step.
-   */
+  /** The first and the last attempt. Null if the line does not describe a call. */
   readonly attempts: readonly [number, number] | null
-  /**
-   * The result of the call to a saga step, or the event that changed the run. 'open' means that the call started, but
-   * no result is recorded.
-   */
+  /** The result of the call, or the event that changed the run. 'open' means that the call started, but no result is recorded. */
   readonly end: 'done' | 'failed' | 'refused' | 'open' | 'forward' | 'back' | 'parked' | 'redriven'
   readonly result?: unknown
   readonly error?: RunError
@@ -76,7 +70,7 @@ export function journalLines(records: readonly RunRecord[]): JournalLine[] {
         break
       }
       case 'redriven':
-        // Step calls that are made after a redrive get new output lines, instead of extending the lines of the earlier attempts.
+        // Calls after a redrive get new lines, instead of extending the lines of the earlier attempts.
         openCalls.clear()
         lines.push({ ...runLevelLine, end: 'redriven', ...(record.at === undefined ? {} : { at: record.at }) })
         break

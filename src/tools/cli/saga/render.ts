@@ -18,7 +18,6 @@ const endStyles: Readonly<Record<JournalLine['end'], Style>> = {
   redriven: 'bold',
 }
 
-/** The maximum number of characters of an error or a result in a table cell. */
 const cellCharactersMax = 72
 
 export function printRuns(terminal: Terminal, runs: readonly RunListing[]): void {
@@ -51,7 +50,7 @@ export function printRun(terminal: Terminal, run: RunStory): void {
     ['calls', String(calls)],
     ...(error === null ? [] : [['error', `${terminal.style('red', error.code)}  ${failedCall}${error.message}`]]),
   ]
-  // A parked run waits for an operator. No process is working on the run, but the run has not finished.
+  // No process is working on a parked run, but the run has not finished.
   if (status === 'parked') rows[3] = ['worked on by', 'nobody: the run is waiting for a redrive']
   for (const line of formatTable(rows.map(([label = '', value = '']) => [dim(label), value]))) terminal.print(line)
   terminal.print()

@@ -17,7 +17,6 @@ No caller receives the rejection of a follow-up. The owner keeps the latest 50
 for each command and code, until it stops. To keep each rejection as a dead
 letter instead, give the command the option onRejected: 'dead-letter'.`
 
-/** `textOption` creates the flags that take a text. */
 export function addRejected(group: Command, textOption: (flags: string, description: string) => Option): void {
   addNodeOptions(group.command('rejected').description('list the follow-ups that were rejected, newest first'))
     .addOption(textOption('--command <name>', 'only follow-ups of this command'))

@@ -5,10 +5,7 @@ import type { HomeOptions } from '../../../home/contract.ts'
 import { isOnServer, otherServersOf } from '../../../home/file-locations.ts'
 import type { SpecifiedDatabases } from './database-arguments.ts'
 
-/**
- * Returns the options of the app's home, with the URLs from the command line. `home` is still the definition's default
- * (see `withChosenHome`). An unavailable server is not waited for.
- */
+/** `home` is still the definition's default (see `withChosenHome`). An unavailable server is not waited for. */
 export function homeOptionsOf(
   { definition }: App,
   { participants }: Pick<SpecifiedDatabases, 'participants'>,

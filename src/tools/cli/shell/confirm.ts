@@ -6,16 +6,13 @@ import type { Terminal } from './terminal.ts'
 export interface Confirmation {
   /** The description of the action to confirm, such as "Roll back shop_n1_… in stock and wallet". */
   readonly action: string
-  /** True if --yes was passed, which skips the confirmation prompt. */
+  /** True if --yes was passed. */
   readonly yes: boolean | undefined
 }
 
 type InputStream = NodeJS.ReadableStream & { readonly isTTY?: boolean }
 
-/**
- * Prompts the user for confirmation, and returns false if the user declines. Throws 'confirmation-missing' if --yes was
- * not passed and the session is not interactive.
- */
+/** Returns false if the user declines. Throws 'confirmation-missing' without --yes, unless the session is interactive. */
 export async function confirmAction(
   terminal: Terminal,
   { action, yes }: Confirmation,

@@ -18,15 +18,11 @@ import { loadDriver } from '../../../components/engines/load-driver.ts'
 import { CliError, exitCodes, usageError } from './exit-codes.ts'
 
 export interface DatabaseFlags {
-  /** The path of the app file. */
   readonly app?: string
   readonly url?: readonly string[]
-  /** The app's data directory. Overrides the directory that the app configures. */
+  /** Overrides the data directory that the app configures. */
   readonly data?: string
-  /**
-   * The key prefix of an etcd decision log that is specified with --url. Default: the prefix of the log with the same
-   * name that the app file exports.
-   */
+  /** The key prefix of an etcd decision log in --url. Default: the prefix of the app file's log with the same name. */
   readonly prefix?: string
 }
 
@@ -43,7 +39,7 @@ export interface SpecifiedDatabases {
   readonly logs: readonly SpecifiedLog[]
 }
 
-/** Creates the --url option. The option only collects its values, and `resolveDatabases` parses them. */
+/** The option only collects its values, and `resolveDatabases` parses them. */
 export function urlOption(): Option {
   return new Option(
     '--url <name=url>',
@@ -51,7 +47,6 @@ export function urlOption(): Option {
   ).argParser(collectValues)
 }
 
-/** Collects the values of a repeatable flag into an array. */
 export function collectValues(value: string, previous: readonly string[] = []): readonly string[] {
   return [...previous, value]
 }
@@ -60,11 +55,8 @@ export function collectValues(value: string, previous: readonly string[] = []): 
 const tableOptionNames: ReadonlySet<string> = new Set(['schema', 'headraceSchema'])
 
 /**
- * Returns the databases that the app file and the URLs specify. If `logFlags` is passed, a URL may also specify a
- * decision log.
- *
- * Throws 'usage' if neither a file nor a URL is specified. Also throws if the file or a URL is invalid. The error
- * message never contains the URL.
+ * If `logFlags` is passed, a URL may also specify a decision log. Throws 'usage' if neither a file nor a URL is
+ * specified. Also throws if the file or a URL is invalid. The message never contains the URL.
  */
 export async function resolveDatabases(
   file: string | undefined,
@@ -108,7 +100,6 @@ export async function resolveDatabases(
   }
 }
 
-/** Returns the participants whose names are in `only`, or all participants if `only` is undefined. */
 export function selectParticipants(
   participants: readonly ParticipantHandle[],
   only: readonly string[] | undefined,
@@ -133,8 +124,8 @@ export function addressOf({ options: { url, address } }: DatabaseHandle): string
 }
 
 /**
- * Loads a file, and returns the databases of the app that it exports. Without an app, returns the databases that the
- * file exports directly. Also returns the exported decision logs.
+ * Returns the databases of the file's app, or else those that the file exports directly. Also returns the exported
+ * decision logs.
  */
 async function loadHandles(
   file: string,
@@ -162,10 +153,7 @@ function splitUrl(argument: string): { readonly name: string; readonly url: stri
   return { name, url: fromEnvironment(name, argument.slice(separatorIndex + 1)) }
 }
 
-/**
- * Resolves `env:VARIABLE` to the URL in that variable. Other users of the machine can read a password on a command
- * line, but not in the environment.
- */
+/** Resolves `env:VARIABLE`. Other users of the machine can read a password on a command line, but not in the environment. */
 function fromEnvironment(name: string, argument: string): string {
   const variable = /^env:(\w+)$/.exec(argument)?.[1]
   const url = variable === undefined ? argument : (process.env[variable] ?? '')
@@ -193,10 +181,7 @@ function isLog(value: unknown): value is SpecifiedLog {
   return typeof value === 'object' && value !== null && typeof (value as Partial<DecisionLog>).beginDecision === 'function'
 }
 
-/**
- * Returns true if a transaction coordinator can use the database. An app's SQLite files do not qualify, because the
- * app's home manages them. SQLite files that are exported without an app do qualify.
- */
+/** An app's SQLite files are no participants, because home manages them. SQLite files that are exported without an app are. */
 function isParticipant(handle: DatabaseHandle & Partial<ParticipantHandle>, belongsToApp: boolean): boolean {
   if (typeof handle.connect !== 'function') return false
   return handle.embedded !== true || (!belongsToApp && typeof handle.options['file'] === 'string')

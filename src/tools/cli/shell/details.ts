@@ -2,13 +2,12 @@
 import type { FollowUpCause } from '../../../home/follow-up-contract.ts'
 import { formatTable, type Terminal } from './terminal.ts'
 
-/** Prints one line for each field. Fields whose value is undefined are left out. */
+/** Fields whose value is undefined are left out. */
 export function printFields(terminal: Terminal, fields: Readonly<Record<string, string | undefined>>): void {
   const rows = Object.entries(fields).flatMap(([name, value]) => (value === undefined ? [] : [[terminal.style('dim', name), value]]))
   for (const line of formatTable(rows)) terminal.print(line)
 }
 
-/** Prints a value as indented JSON under a heading. */
 export function printValue(terminal: Terminal, heading: string, value: unknown): void {
   printLines(terminal, heading, JSON.stringify(value, null, 2))
 }

@@ -7,7 +7,7 @@ export const exitCodes = Object.freeze({
   usage: 2,
   /** The subcommand could not start, listen or connect. */
   unavailable: 3,
-  /** The subcommand was interrupted by SIGINT. Shells use the same code (128 plus the signal number). */
+  /** Shells use the same code for SIGINT: 128 plus the signal number. */
   interrupted: 130,
 })
 
@@ -20,7 +20,6 @@ Exit codes:
   130  interrupted
 `
 
-/** An error that terminates a subcommand. It carries a human-readable message and a machine-readable code. */
 export class CliError extends Error {
   readonly exitCode: number
   /** A stable, machine-readable error code, like the codes of `HeadraceError`. */

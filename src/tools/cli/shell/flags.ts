@@ -3,12 +3,11 @@ import { validateHeaderName, validateHeaderValue } from 'node:http'
 import { InvalidArgumentError, Option, type Command } from 'commander'
 import { flagName } from '../../../app/options.ts'
 
-/** Maps the name of each limit to its default, range and description. The app and the server define their limits in this form. */
+/** The app and the server define their limits in this form. */
 export type LimitTable = Readonly<
   Record<string, { readonly default: number; readonly min: number; readonly max: number; readonly about: string }>
 >
 
-/** Adds a flag for each limit in the table. The help lists these flags together under `heading`. */
 export function addLimitFlags(command: Command, heading: string, limits: LimitTable): void {
   for (const [name, { default: value, min, max, about }] of Object.entries(limits)) {
     command.addOption(
@@ -17,7 +16,6 @@ export function addLimitFlags(command: Command, heading: string, limits: LimitTa
   }
 }
 
-/** Returns the values that were set on the command line for the limits that `limits` defines. */
 export function pickLimits<Table extends LimitTable>(
   options: Readonly<Record<string, unknown>>,
   limits: Table,
@@ -30,7 +28,6 @@ export function pickLimits<Table extends LimitTable>(
   return picked as { [K in keyof Table]?: number }
 }
 
-/** Creates the --data option, which specifies the folder of the app's SQLite files. */
 export function dataOption(description: string): Option {
   return new Option('--data <folder>', description).env('HEADRACE_DATA_DIR').default('data')
 }
@@ -68,10 +65,7 @@ export function parseDuration(text: string): number {
 
 export type HeaderFields = Readonly<Record<string, string>>
 
-/**
- * Creates the repeatable --header option. Use it to send the credentials that identify the caller to the app:
- * `--header 'Authorization: Bearer …'`.
- */
+/** Creates the repeatable --header option, which sends the credentials that identify the caller to the app. */
 export function headerOption(): Option {
   return new Option('-H, --header <field>', "header field to send, such as 'Authorization: Bearer …'; may be repeated").argParser(
     collectHeader,

@@ -156,8 +156,8 @@ async function openHomeReader(path: string, forOutcomes: boolean): Promise<HomeR
 }
 
 /**
- * Opens the journal, in which the first release of Headrace stored its state. Returns null if there is no journal to
- * import, or if a home in the directory has already accepted a command.
+ * The first release stored its state in a journal. Returns null if there is none to import, or if a home has accepted a
+ * command.
  */
 async function openLegacyJournal(data: string): Promise<HomeReader | null> {
   const [{ readHomeSummary, homesIn }, { openPendingJournal }] = await Promise.all([

@@ -4,7 +4,6 @@ import { exitCodesHelp } from './exit-codes.ts'
 import { parseAddress } from './flags.ts'
 import { defaultUrl } from './node-requests.ts'
 
-/** Adds --url, --admin-token and --json, and lists the exit codes in the help. */
 export function addNodeOptions(command: Command): Command {
   return command
     .addOption(new Option('--url <address>', 'address of the node').env('HEADRACE_URL').default(defaultUrl).argParser(parseAddress))

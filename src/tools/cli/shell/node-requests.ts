@@ -19,17 +19,13 @@ export interface RemoteReply {
   readonly redirect?: Redirect | undefined
 }
 
-/** The maximum time to wait for a response, in milliseconds. */
 const replyTimeoutMs = 10_000
 
 export const defaultUrl = 'http://127.0.0.1:8080'
 
 const needsSecret = (path: string): boolean => path.startsWith('/admin/') || path.startsWith('/console/')
 
-/**
- * Sends one request to the node. Throws an error with the exit code `unavailable` if the node cannot be reached, or if
- * the request failed because of a redirect.
- */
+/** Throws an error with the exit code `unavailable` if the node cannot be reached, or if a redirect made the request fail. */
 export async function requestNode(
   options: RemoteOptions,
   method: 'GET' | 'POST',
@@ -79,15 +75,11 @@ function reasonOf(error: unknown): string {
       : networkReasonOf(error)
 }
 
-/** Returns advice for the user after a request to a node has failed with this network error. */
 export function unreachableHint(error: unknown): string {
   return certificateTimeRemedy(networkReasonOf(error)) ?? 'Start the node (headrace start app.ts), or specify its address: --url http://…'
 }
 
-/**
- * Like `requestNode`, but parses the response as JSON. If the status is 400 or higher, throws a `CliError` with the
- * code and the message from the response body.
- */
+/** If the status is 400 or higher, throws a `CliError` with the code and the message from the response. */
 export async function requestNodeJson<T>(
   options: RemoteOptions,
   method: 'GET' | 'POST',
@@ -132,10 +124,7 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
   )
 }
 
-/**
- * Throws 'usage' if `--tenant` names a tenant other than the default. A node derives the tenant from the caller's
- * identity, so the request could act on a different tenant than the flag names.
- */
+/** A node derives the tenant from the caller's identity, so a request could act on another tenant than `--tenant` names. */
 export function refuseTenant(tenant: string | undefined): void {
   if (tenant === undefined || tenant === 'default') return
   throw usageError(

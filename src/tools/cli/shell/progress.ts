@@ -9,9 +9,8 @@ import { renderLine, type Terminal, widthOf } from './terminal.ts'
 
 export interface ProgressState {
   readonly done: number
-  /** The 99th percentile of the latency, in milliseconds. NaN until the value is known. Omitted if the work has no latency. */
+  /** NaN until the value is known. Omitted if the work has no latency. */
   readonly p99Ms?: number
-  /** A short text to append to the progress line. */
   readonly remark: string
   /** Additional lines below the progress line. They are shown only on a terminal. */
   readonly lines?: readonly string[]
@@ -28,21 +27,18 @@ const logLineMs = 5_000
 const rateWindowMs = 2_000
 /** The remaining time is estimated only after a phase has run this long. Before that, there is too little data. */
 const estimateAfterMs = 1_000
-/** The maximum width of the progress bar, in columns. A narrow terminal gets a shorter bar or no bar. */
+/** A narrow terminal gets a shorter bar or no bar. */
 const barColumnsMax = 30
 const barColumnsMin = 5
 
-/**
- * The escape sequence that moves the cursor to the first column, clears the line, and turns off line wrapping so that
- * long text is truncated.
- */
+/** Moves the cursor to the first column, clears the line, and turns off line wrapping so that long text is truncated. */
 const resetLine = '\r\u001b[2K\u001b[?7l'
 const enableWrap = '\u001b[?7h'
 const cursorUp = (lines: number): string => (lines === 0 ? '' : `\u001b[${lines}A`)
-/** The escape sequence that erases everything from the cursor's line to the end of the screen. */
+/** Erases everything from the cursor's line to the end of the screen. */
 const eraseBelow = '\r\u001b[J'
 
-/** Displays the progress that `read()` returns, until `stop()` is called. `total` is null if the total amount of work is unknown. */
+/** `total` is null if the total amount of work is unknown. */
 export function showProgress(terminal: Terminal, label: string, total: number | null, read: () => ProgressState): Progress {
   const rate = rateMeter()
   const line = ({ done, p99Ms, remark }: ProgressState): string => {
@@ -57,7 +53,6 @@ export function showProgress(terminal: Terminal, label: string, total: number | 
   })
 }
 
-/** Displays the progress of a backup or a restore while `work` runs. */
 export async function withCopyProgress<T>(terminal: Terminal, work: (onProgress: OnProgress) => Promise<T>): Promise<T> {
   let last: CopyProgress | null = null
   let phaseAt = 0
@@ -72,10 +67,7 @@ export async function withCopyProgress<T>(terminal: Terminal, work: (onProgress:
   }
 }
 
-/**
- * Formats the progress line of a backup or a restore. `phaseMs` is the elapsed time of the current phase. The columns
- * have fixed widths, so that the text does not shift between redraws.
- */
+/** `phaseMs` is the elapsed time of the current phase. The columns have fixed widths, so that the text does not shift. */
 export function formatCopyProgress(terminal: Terminal, { phase, bytes: counts }: CopyProgress, phaseMs: number): string {
   const label = `  ${terminal.style('dim', phase.padEnd(7))}`
   if (counts === null) return `${label}  for ${formatSeconds(phaseMs)}`
@@ -102,7 +94,6 @@ function withBar(terminal: Terminal, text: string, fraction: number | null): str
   return `${text}  ${'━'.repeat(filledColumns)}${'─'.repeat(barColumns - filledColumns)}`
 }
 
-/** Periodically draws the lines that `read` returns. If standard error is not a terminal, only the first line is printed. */
 function startDrawing(terminal: Terminal, read: () => readonly string[]): Progress {
   const draw = (): void => {
     const lines = read()

@@ -9,14 +9,13 @@ import { Lifetime } from '../../../std/async/lifetime.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 import { watchInfo, watcherFd } from '../watch/watched-process.ts'
 
-/** The interval at which this process checks whether its parent process still exists. */
 const parentPollMs = 250
 const underNpm = Boolean(process.env['npm_lifecycle_event'])
 /** npm forwards signals to its child. A second signal within this many milliseconds is treated as a forwarded duplicate. */
 const duplicateSignalMs = underNpm ? 200 : 0
 /**
- * If the parent exits within this many milliseconds after this process received a signal, the same signal is assumed to
- * have terminated the parent.
+ * If the parent exits within this time after a signal to this process, the same signal is assumed to have terminated
+ * the parent.
  */
 const sameCauseMs = 2_000
 
@@ -44,8 +43,8 @@ export function listenForShutdown(): ShutdownSignals {
 }
 
 /**
- * Returns an `AbortSignal` that aborts with the error 'interrupted' on the first shutdown signal. A second signal exits
- * the process, so use this only in subcommands that need no cleanup at that point.
+ * Aborts with 'interrupted' on the first signal. A second signal exits the process, so use this only where no cleanup
+ * is needed.
  */
 export function interruption(): AbortSignal {
   const { graceful, immediate } = listenForShutdown()
@@ -55,14 +54,10 @@ export function interruption(): AbortSignal {
   return stop.signal
 }
 
-/**
- * Sends SIGTERM to this process when its parent exits, unless this process has just received a signal. This is used
- * when the process runs a user's program.
- */
+/** For a user's program: sends SIGTERM to this process when its parent exits, unless this process has just received a signal. */
 export function signalWhenOrphaned(): void {
   let lastSignalAt = Number.NEGATIVE_INFINITY
-  // Wrap `process.emit` instead of adding a signal listener. A listener would prevent the signal from terminating a program that
-  // does not handle signals.
+  // A signal listener would prevent the signal from terminating a program that does not handle signals, so wrap `emit` instead.
   const emit = process.emit.bind(process) as (...event: unknown[]) => boolean
   process.emit = ((...event: unknown[]) => {
     if (event[0] !== 'SIGINT' && event[0] !== 'SIGTERM') return emit(...event)

@@ -11,11 +11,11 @@ import { createTerminal, printProblem, type Terminal, withTimes } from './termin
 export interface Invocation<Options> {
   readonly terminal: Terminal
   readonly options: Options & { readonly json?: boolean }
-  /** The positional arguments (those that are not options), in order. */
+  /** The positional arguments. */
   readonly args: readonly string[]
 }
 
-/** The function that implements a subcommand. It resolves with the exit code. */
+/** Resolves with the exit code. */
 export type Action<Options> = (invocation: Invocation<Options>) => Promise<number>
 
 /**
@@ -54,10 +54,9 @@ export function reportError(terminal: Terminal, error: unknown): number {
   return exitCode
 }
 
-/** Masks the passwords of all URLs in the text. This is needed because the error messages of the argument parser quote the command line. */
+/** The error messages of the argument parser quote the command line, which may have URLs with passwords. */
 export function withoutPasswords(text: string, args: readonly string[] = process.argv): string {
-  // Take the passwords to mask from the original command-line arguments, because the message text alone does not show where a
-  // password with spaces ends.
+  // The text alone does not show where a password with spaces ends.
   const passwords = args.flatMap((word) => /:\/\/[^:/]*(:.*@)/s.exec(word)?.[1] ?? [])
   return passwords
     .reduce((rest, password) => rest.replaceAll(password, ':***@'), text)
@@ -66,7 +65,6 @@ export function withoutPasswords(text: string, args: readonly string[] = process
     .replace(/([?&](?:ssl|tls)[\w-]*=)(?:\{|%7B)[^&]*(?:key|passphrase)[^&]*/gi, '$1***')
 }
 
-/** The error codes that mean that the command line, or a file that it names, is invalid. */
 const usageCodes: ReadonlySet<string> = new Set([
   'option-unknown',
   'option-invalid',
@@ -86,7 +84,6 @@ function asCliError(error: unknown): CliError {
   return new CliError(exitCodes.failed, 'unexpected', textFieldOf(error, 'stack') || errorMessage(error))
 }
 
-/** Flushes standard output and standard error, and then exits the process. */
 export async function flushAndExit(code: number): Promise<never> {
   for (const stream of [process.stdout, process.stderr]) await new Promise<void>((resolve) => stream.write('', () => resolve()))
   process.exit(code)

@@ -16,7 +16,6 @@ import { exitCodes } from './exit-codes.ts'
 
 export type Style = 'bold' | 'dim' | 'red' | 'green' | 'yellow' | 'cyan'
 
-/** The ANSI codes that turn each style on and off. */
 const ansiCodes: Readonly<Record<Style, readonly [number, number]>> = {
   bold: [1, 22],
   dim: [2, 22],
@@ -29,7 +28,7 @@ const ansiCodes: Readonly<Record<Style, readonly [number, number]>> = {
 const markerId = randomUUID()
 const styleMarkers = new RegExp(`<${markerId}:(\\d+)>`, 'g')
 
-/** Prepares a line for output. Converts the style markers to colour codes, and escapes all other terminal control characters. */
+/** Converts the style markers to colour codes, and escapes all other terminal control characters. */
 export function renderLine(line: string): string {
   return escapeForDisplay(line).replace(styleMarkers, '\u001b[$1m')
 }
@@ -78,20 +77,14 @@ export function createTerminal(
   }
 }
 
-/**
- * Returns a terminal that adds `time` (milliseconds since 1970) to each JSON line, as the server's logger does. Use it
- * for a subcommand whose JSON output is a log.
- */
+/** For JSON output that is a log: adds `time`, in milliseconds since 1970, to each line, as the server's logger does. */
 export function withTimes(terminal: Terminal): Terminal {
   return { ...terminal, printJson: (value) => terminal.printJson({ ...(value as object), time: Date.now() }) }
 }
 
 let hasStdoutFailed = false
 
-/**
- * Returns true once a write to standard output has failed. A subcommand that only prints, in an endless loop, uses this
- * to know when to stop.
- */
+/** True once a write to standard output has failed. A subcommand that only prints, in an endless loop, then stops. */
 export const isStdoutClosed = (): boolean => hasStdoutFailed
 
 /**
@@ -106,10 +99,7 @@ export function ignoreBrokenPipes(): void {
     stream.on('error', (error: NodeJS.ErrnoException) => error.code === 'EPIPE' || process.exit(exitCodes.failed))
 }
 
-/**
- * Prints an error or a warning to standard error. The message may have several lines, such as a stack trace or the
- * output of another program.
- */
+/** The message may have several lines, such as a stack trace or the output of another program. */
 export function printProblem(terminal: Terminal, kind: 'error' | 'warning', message: string): void {
   const [first, ...more] = escapeLines(message)
   terminal.note(`${terminal.style(kind === 'error' ? 'red' : 'yellow', kind)}: ${first}`)
@@ -153,12 +143,12 @@ export function formatTable(rows: readonly (readonly string[])[], align: readonl
   })
 }
 
-/** Formats a fraction as a percentage. For example, 0.1234 becomes "12.3 %". */
+/** 0.1234 becomes "12.3 %". */
 export function formatPercent(fraction: number): string {
   return Number.isFinite(fraction) ? `${(fraction * 100).toFixed(1)} %` : '–'
 }
 
-/** Formats cents as an amount of money. For example, 123456 becomes "1,234.56". */
+/** 123456 becomes "1,234.56". */
 export function formatCents(cents: number): string {
   return `${cents < 0 ? '-' : ''}${formatCount(Math.floor(Math.abs(cents) / 100))}.${String(Math.abs(cents) % 100).padStart(2, '0')}`
 }
@@ -166,10 +156,7 @@ export function formatCents(cents: number): string {
 /** If fewer columns than this are available for a text, it is not wrapped. */
 const wrapColumnsMin = 30
 
-/**
- * Wraps a text at word boundaries, and indents the continuation lines. If the output is a pipe, the text stays on
- * one line, so that grep can match it.
- */
+/** Indents the continuation lines. If the output is a pipe, the text stays on one line, so that grep can match it. */
 export function wrapText(terminal: Terminal, prefix: string, text: string): string[] {
   const indent = widthOf(prefix)
   const width = terminal.isInteractive && terminal.columns - indent >= wrapColumnsMin ? terminal.columns - indent : Number.POSITIVE_INFINITY

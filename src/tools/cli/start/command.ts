@@ -58,7 +58,6 @@ Examples:
 Exits with code 3 if the node cannot start, and 1 if it had to stop itself.
 ${exitCodesHelp}`
 
-/** The maximum number of edges (HTTP server processes) in one node. */
 const edgesMax = 64
 const { port: portLimit, ...serverLimits } = serverTable
 const limitTables = { 'Limits of the write path:': limitTable, 'Limits of the routes:': edgeTable, 'Limits of the server:': serverLimits }

@@ -39,7 +39,7 @@ export function createConsoleLog(terminal: Terminal, level: LogLevel): FastifyBa
   return log as unknown as FastifyBaseLogger
 }
 
-/** The maximum number of characters that are shown for one log field. With --json, the log contains the full value. */
+/** With --json, the log contains the full value. */
 const fieldLengthMax = 300
 
 function formatFields(fields: object): string {

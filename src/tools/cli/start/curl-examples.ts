@@ -4,7 +4,6 @@ import type { AppDescription } from '../../../link/contract.ts'
 import { shellWord } from '../../../std/text/shell-quoting.ts'
 import { sampleInput } from '../../../std/json/sample-input.ts'
 
-/** The part of an OpenAPI document that is needed to generate example inputs. */
 export interface InputSchemas {
   readonly components: { readonly schemas: Readonly<Record<string, unknown>> }
 }
@@ -30,10 +29,7 @@ export function curlExamples(
   return lines
 }
 
-/**
- * Returns the `curl` invocation that sends a command. The invocation is split into lines that fit into 80 columns,
- * unless the input is too long.
- */
+/** The lines fit into 80 columns, unless the input is too long. */
 export function curlCommand(url: string, command: string, id: string, input: string, identityHeaders = ''): string[] {
   return [
     `curl ${url}/commands/${command} \\`,

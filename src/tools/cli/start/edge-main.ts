@@ -43,10 +43,10 @@ runAsChild<EdgeLaunchConfig>(async ({ paths, flags, edges }) => {
       stopDeadline,
       load: async () => {},
       start: async () => {},
-      // Nothing to stop here. The parent process stops the owner.
+      // The parent process stops the owner.
       stop: async () => {},
       release: async () => link.close(),
-      // Nothing to report here. The parent process, which started the edges, reports the node's address.
+      // The parent process reports the node's address.
       listens: () => {},
       ownerSign: () => readLastHeartbeat(paths.batchHeartbeatFile),
       counts: (figures) => {

@@ -32,14 +32,12 @@ export interface StartOptions extends ServerFlags {
   readonly watch?: boolean
 }
 
-/** A listening HTTP server: its URLs, and the method that closes it. */
 interface Listener {
   readonly url: string
   readonly operationsUrl?: string | undefined
   close(): Promise<void>
 }
 
-/** Runs the node, and resolves with the exit code after the node has stopped. */
 export async function serveApp(terminal: Terminal, flags: StartOptions, file: string): Promise<number> {
   const options = withoutOldFlags(flags, process.env)
   checkServerFlags(options)
@@ -80,8 +78,8 @@ export async function serveApp(terminal: Terminal, flags: StartOptions, file: st
 }
 
 /**
- * Starts a single edge in this process. The HTTP server is imported lazily, so that the owner process starts while the
- * server's code loads.
+ * Starts a single edge in this process. The server is imported lazily, so that the owner starts while the server's code
+ * loads.
  */
 async function openEdge(node: NodeProcesses, flags: ServerFlags, log: FastifyBaseLogger): Promise<Listener> {
   const { serveEdge } = await import('./edge-server.ts')
@@ -217,8 +215,7 @@ async function announce(
     terminal.print(dim(capacitySummary))
     terminal.print()
   }
-  // The first command that a client sent may have crashed the owner, which would then be restarting. That must not stop the node,
-  // so ignore a failure here.
+  // A client's first command may have crashed the owner, which would then be restarting. That must not stop the node.
   const openapi = await link.operations.openapi('').catch(() => null)
   if (openapi !== null) {
     terminal.print('Try:')

@@ -5,7 +5,7 @@ import { usageError } from '../shell/exit-codes.ts'
 import { createConsoleLog, type LogLevel, logLevels } from './console-log.ts'
 import { createTerminal } from '../shell/terminal.ts'
 
-/** The flags of `headrace start` that the HTTP server needs. They are plain data, so that they can be sent to another process. */
+/** These flags are plain data, so that they can be sent to another process. */
 export interface ServerFlags extends Readonly<Record<string, unknown>> {
   readonly json?: boolean
   readonly host?: string
@@ -24,7 +24,6 @@ export async function createLogger({ json = false, logLevel }: ServerFlags): Pro
   return pino({ level, hooks: escapingLogHooks }) as FastifyBaseLogger
 }
 
-/** Throws 'usage' if --operations-host is set without --operations-port. */
 export function checkServerFlags({ operationsPort, operationsHost }: ServerFlags): void {
   if (operationsHost && operationsPort === undefined)
     throw usageError('--operations-host needs a port.', 'Give --operations-port too, such as 9090.')

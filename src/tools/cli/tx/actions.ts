@@ -27,7 +27,6 @@ export interface ResolveFlags extends DatabaseFlags {
   readonly yes?: boolean
 }
 
-/** Prints the transactions that are in doubt. Resolves with the exit code. */
 export async function list(terminal: Terminal, flags: ListFlags): Promise<number> {
   return withDeployments(flags, { deployment: flags.deployment }, async (deployments) => {
     const doubts = await listPersistentDoubts(() => deployments.listDoubts(), flags.stillAfter ?? 0)
@@ -46,7 +45,6 @@ export async function list(terminal: Terminal, flags: ListFlags): Promise<number
   })
 }
 
-/** Prints everything that is known about one in-doubt transaction. Resolves with the exit code. */
 export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string): Promise<number> {
   return withDeployments(flags, { deployment: deploymentOf(gid) }, async (deployments) => {
     const doubt = await requireDoubt(deployments, gid)
@@ -58,7 +56,6 @@ export async function show(terminal: Terminal, flags: DatabaseFlags, gid: string
   })
 }
 
-/** Commits, aborts or forgets an in-doubt transaction after the operator confirms. Resolves with the exit code. */
 export async function resolve(terminal: Terminal, flags: ResolveFlags, gid: string, verdict: string): Promise<number> {
   const parsedVerdict = doubtVerdicts.find((each) => each === verdict)
   if (parsedVerdict === undefined) throw usageError(`'${verdict}' is not a valid verdict.`, `Use one of ${doubtVerdicts.join(', ')}.`)

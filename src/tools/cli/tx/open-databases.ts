@@ -36,9 +36,7 @@ export interface UnavailableDatabase {
 export interface Deployments {
   /** The requested deployment or, by default, every deployment that has prepared branches or decisions in the databases. */
   readonly deployments: readonly Deployment[]
-  /** The names of all specified server databases, including the unavailable ones. */
   readonly databases: readonly string[]
-  /** The databases that could not be queried. */
   readonly unavailable: readonly UnavailableDatabase[]
   /** True if the app has SQLite files, or if no app was specified and such files cannot be ruled out. */
   readonly mayHaveFiles: boolean
@@ -48,20 +46,13 @@ export interface Deployments {
 }
 
 export interface OpenOptions {
-  /**
-   * The name of the deployment to open, which is the prefix of its transaction ids. Default: all deployments that have
-   * prepared branches or decisions in the databases.
-   */
+  /** Default: all deployments that have prepared branches or decisions in the databases. */
   readonly deployment?: string | undefined
   /** If true, opens the app's home for writing. This fails while a node is running. */
   readonly writable?: boolean
 }
 
-/**
- * Opens the databases and decision logs that are specified on the command line. Throws 'databases-missing' if none of
- * the databases is on a server. Throws 'log-unused' if a deployment with prepared transactions has never used the
- * specified log.
- */
+/** Throws 'databases-missing' if none of the databases is on a server, or an error of `requireLogInUse`. */
 export async function openDeployments(flags: DatabaseFlags, { deployment, writable = false }: OpenOptions = {}): Promise<Deployments> {
   const specified = await resolveDatabases(flags.app, flags.url, flags)
   const { participants: handles, others } = specified
@@ -135,7 +126,7 @@ async function closeAll(participants: readonly Participant[]): Promise<void> {
 interface ProbeResult {
   /** The participant itself or, if its database is unavailable, a stub whose calls fail immediately. */
   readonly participant: Participant
-  /** The global transaction ids of the branches that are prepared in this database. */
+  /** The gids of the branches that are prepared in this database. */
   readonly prepared: readonly string[]
   readonly deployments: readonly string[]
   readonly unavailable: UnavailableDatabase | null
@@ -195,10 +186,7 @@ async function requireLogInUse(log: SpecifiedLog, prepared: readonly string[], o
 
 const deploymentsOf = (found: readonly { readonly gid: string }[]): string[] => found.flatMap(({ gid }) => deploymentOfKey(gid) ?? [])
 
-/**
- * Returns a stub with the same name as an unavailable participant. Every call fails immediately with the original
- * error, instead of waiting for the database again.
- */
+/** Every call of this stub fails immediately with the original error, instead of waiting for the database again. */
 function unavailableParticipant({ name, engine, canPrepare, canDecide }: Participant, error: HeadraceError): Participant {
   const known = { name, engine, canPrepare, canDecide }
   const fail = (): Promise<never> => Promise.reject(error)

@@ -83,7 +83,7 @@ async function openPostgres(
 async function readFile(options: HomeOptions): Promise<AppHome | null> {
   const { readHomeSummary, openHomeReadOnly } = await import('../../../home/sqlite/read-only-home.ts')
   const path = homeServerOf(options) === undefined ? homeFileOf(options).path : null
-  // Data from the first release of Headrace keeps its decisions in a journal file, until the current version is started on that data.
+  // Data from the first release keeps its decisions in a journal, until the current version is started on that data.
   const journal =
     path !== null && readHomeSummary(path)?.isUsed === true
       ? null

@@ -34,7 +34,6 @@ const branchDescriptions: Readonly<Record<DoubtBranch['state'], string>> = {
   unknown: 'the database was not specified',
 }
 
-/** Prints a table of in-doubt transactions, with an explanation below each row. */
 export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void {
   const rows = doubts.map((doubt) => [
     doubt.gid,
@@ -53,7 +52,6 @@ export function printDoubts(terminal: Terminal, doubts: readonly Doubt[]): void 
   })
 }
 
-/** Prints everything that is known about one in-doubt transaction. */
 export function printDoubt(terminal: Terminal, doubt: Doubt, advice: Advice | null): void {
   const { gid, state, message, since, home, decision, branches } = doubt
   const parts = parseGid(gid)
@@ -96,15 +94,12 @@ export function printBranches(terminal: Terminal, branches: readonly DoubtBranch
   for (const line of formatTable(rows)) terminal.print(line)
 }
 
-/** Prints the databases that could not be queried. They may contain transactions that are missing from the preceding output. */
+/** These databases may contain transactions that are missing from the preceding output. */
 export function printUnavailable(terminal: Terminal, unavailable: readonly UnavailableDatabase[]): void {
   for (const { message } of unavailable) terminal.print(`${terminal.style('red', 'not checked')}: ${message}`)
 }
 
-/**
- * Returns the action that the operator should take for an in-doubt transaction, or null if there is nothing to add to
- * the transaction's message.
- */
+/** Returns null if there is nothing to add to the transaction's message. */
 function remedy({ state, gid, home, needsConfirmation }: Doubt): string | null {
   if (needsConfirmation) return `If the log is the right one: headrace tx resolve ${shellWord(gid)} abort`
   switch (state) {
@@ -123,10 +118,7 @@ function remedy({ state, gid, home, needsConfirmation }: Doubt): string | null {
 
 const formatTime = (ms: number): string => new Date(ms).toISOString()
 
-/**
- * Formats the time that has passed since a database timestamp. The result compares the local clock with the database's
- * clock, so clock skew affects it.
- */
+/** Compares the local clock with the database's clock, so clock skew affects the result. */
 function formatAge(since: number | null): string {
   return since === null ? '–' : formatDuration(Math.max(0, Date.now() - since))
 }

@@ -29,10 +29,7 @@ interface DatabaseSetStatistics {
   readonly databases: readonly string[]
   readonly attempts: number
   readonly commits: number
-  /**
-   * The number of attempts that their callers cancelled. They are excluded from the success rates, because no database
-   * caused them to fail.
-   */
+  /** The attempts that their callers cancelled. They are excluded from the success rates, because no database made them fail. */
   readonly withdrawn: number
   readonly transactions: number
   readonly measuredTry: Share
@@ -47,7 +44,6 @@ export interface TransactionStatistics {
   readonly protocols: Readonly<Record<string, number>>
 }
 
-/** Fetches the node's metrics and prints the transaction statistics. Resolves with the exit code. */
 export async function stats(terminal: Terminal, { url, retries }: StatsFlags): Promise<number> {
   const { status, text } = await requestNode({ url }, 'GET', '/metrics')
   if (status !== 200 || !text.includes(`# TYPE ${attemptsName} `))
@@ -63,7 +59,6 @@ export async function stats(terminal: Terminal, { url, retries }: StatsFlags): P
   return exitCodes.ok
 }
 
-/** Computes the transaction statistics from the counters in one response of /metrics. */
 export function computeStatistics(samples: readonly MetricSample[], retries: number): TransactionStatistics {
   const attempts = samples.filter(({ name }) => name === attemptsName)
   const failureSamples = samples.filter(({ name }) => name === failuresName)
@@ -154,6 +149,5 @@ function printStatistics(terminal: Terminal, { databases, sets, protocols }: Tra
   )
 }
 
-/** Formats a measured fraction as a percentage, followed by its 95% confidence interval. */
 const formatWithInterval = ({ share, low, high }: Share): string => `${formatPercent(share)} (${formatPercent(low)}–${formatPercent(high)})`
 const formatExact = (share: number): string => `${(share * 100).toFixed(3)} %`

@@ -18,7 +18,7 @@ import { matchPaths, resolveAlias, sourceExtensions } from '../../../process/loa
 import { type Tsconfig, Tsconfigs } from '../../../process/loader/tsconfig.ts'
 import { entryFiles } from '../../../process/package-info.ts'
 
-/** The maximum number of watched files. The files that are closest to the entry file in the import graph take priority. */
+/** The files that are closest to the entry file in the import graph take priority. */
 const filesMax = 5_000
 /** A file above this size is assumed to be a bundle or data, and is not searched for imports. */
 const searchedBytesMax = 2 * 1024 ** 2
@@ -27,10 +27,7 @@ const importPattern = /\b(?:from|import|require)\s{0,80}(?:\(\s{0,80})?["'`]([^"
 const sqlFilePattern = /["'`]([^"'`\n\0]{1,500}\.sql)["'`]/g
 const fileWritePattern = /\b(?:writeFile|appendFile|createWriteStream)/
 
-/**
- * Returns the imports and the .sql file names that appear in the source text. The .sql files are omitted if the source
- * contains a call that writes files, because the program might write them.
- */
+/** The .sql files are omitted if the source contains a call that writes files, because the program might write them. */
 export function findReferences(text: string): { readonly imports: string[]; readonly sql: string[] } {
   const all = (pattern: RegExp): string[] => [...new Set(Array.from(text.matchAll(pattern), ([, name = '']) => name))]
   return { imports: all(importPattern), sql: fileWritePattern.test(text) ? [] : all(sqlFilePattern) }
@@ -59,8 +56,7 @@ export class SourceFiles {
   detectChanges(): string[] {
     const before = this.#known
     const known = new Map<string, SourceFile>()
-    // A deleted file may have been renamed to another extension, so all imports must be resolved again.
-    // A changed tsconfig.json or package.json may give an alias another target, which has the same consequence.
+    // A deleted file may have been renamed to another extension, and a changed JSON file may give an alias another target.
     const mustResolveAll = [...before].some(([file, { fingerprint }]) =>
       file.endsWith('.json') ? fingerprintOf(file) !== fingerprint : fingerprint !== '' && fingerprintOf(file) === '',
     )
@@ -101,8 +97,8 @@ export class SourceFiles {
   }
 
   /**
-   * Resolves an import to a file in the same way as the module loader. Symbolic links are followed, so a package of the
-   * same workspace resolves to a path outside node_modules.
+   * Resolves like the module loader. Symbolic links are followed, so a package of the same workspace lies outside
+   * node_modules.
    */
   #resolve(name: string, from: string, config: Tsconfig | null): string | null {
     try {

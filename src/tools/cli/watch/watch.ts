@@ -23,17 +23,13 @@ import type { Terminal } from '../shell/terminal.ts'
 import { SourceFiles } from './source-files.ts'
 import { type WatchInfo, watchedVariable, watcherFd } from './watched-process.ts'
 
-/** The interval at which the source files are polled for changes, in milliseconds. */
 const pollMs = 150
 /** The maximum number of polls for which a restart is delayed while files keep changing, for example during a Git checkout. */
 const debouncePollsMax = 20
-/** How long the program may take to stop before it is killed, in milliseconds. A Headrace app loses no data when it is killed. */
+/** How long the program may take to stop before it is killed. A Headrace app loses no data when it is killed. */
 const stopTimeoutMs = 5_000
 
-/**
- * Runs the program and restarts it on every change, until a shutdown signal arrives. Resolves with the exit code.
- * Throws 'file-missing' if the file does not exist.
- */
+/** Runs until a shutdown signal arrives. Throws 'file-missing'. */
 export async function watch(terminal: Terminal, file: string): Promise<number> {
   const sources = new SourceFiles(resolveExistingFile(file))
   const shutdown = listenForShutdown()
@@ -46,17 +42,13 @@ export async function watch(terminal: Terminal, file: string): Promise<number> {
       terminal.note(terminal.style('dim', `${relative('.', changed)} has changed: restarting`))
     }
     await program.stop(changed === null ? 'watcher ends' : 'restart', shutdown.immediate)
-    // Ignore the changes to source files that were made while the program was stopping. The next child process loads the changed
-    // files anyway.
+    // Ignore the changes that were made while the program was stopping. The next child loads the changed files anyway.
     sources.detectChanges()
   }
   return exitCodes.ok
 }
 
-/**
- * Waits until source files have changed and the changes have stopped, and returns the first changed file. Returns null
- * if `signal` aborts.
- */
+/** Waits until the changes have stopped, and returns the first changed file. Returns null if `signal` aborts. */
 async function nextChange(sources: SourceFiles, signal: AbortSignal): Promise<string | null> {
   let first: string | undefined
   for (let changedPolls = 0; changedPolls < debouncePollsMax;) {
@@ -101,12 +93,10 @@ class WatchedProgram {
     })
   }
 
-  /** Stops the child process, and resolves when it has exited. */
   async stop(reason: 'restart' | 'watcher ends', immediate: AbortSignal): Promise<void> {
     this.#stopping = true
-    // When the `--watch` process exits, it stops the watched program by closing their pipe instead of sending a signal. The
-    // program may already have received the same signal as the `--watch` process, such as Ctrl-C, and a second signal would force
-    // an immediate shutdown.
+    // When the watcher ends, it closes the pipe instead of sending a signal. The program may have received the same
+    // Ctrl-C, and a second signal would force an immediate shutdown.
     if (reason === 'restart') this.#process.kill('SIGTERM')
     else this.#pipe()?.destroy()
     if ((await withTimeout(withAbort(this.#exited, immediate), stopTimeoutMs)) === timedOut)

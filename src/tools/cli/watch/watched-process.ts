@@ -10,8 +10,8 @@ export interface WatchInfo {
 }
 
 const watchedJson = process.env[watchedVariable]
-// Remove the environment variable so that this process's own children do not inherit it. They were not started by `--watch`.
+// This process's own children were not started by `--watch`, and must not inherit the variable.
 delete process.env[watchedVariable]
 
-/** The information that the `--watch` parent process passed to this process. Null if this process was not started by `--watch`. */
+/** Null if this process was not started by `--watch`. */
 export const watchInfo: WatchInfo | null = watchedJson === undefined ? null : (JSON.parse(watchedJson) as WatchInfo)

@@ -11,7 +11,6 @@ import { linkTo } from '../../state/route.ts'
 import { Group } from './group.tsx'
 import { kinds } from './kinds.ts'
 
-/** The maximum number of items of each kind that the node lists. */
 const itemsMax = 1_000
 
 const isClear = ({ total, errors }: AttentionGroup): boolean => total === 0 && errors.length === 0

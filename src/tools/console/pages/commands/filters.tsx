@@ -9,7 +9,6 @@ export type Filter = Readonly<Record<'id' | 'key' | 'tenant' | 'command' | 'stat
 /** This choice of the status filter shows a list of its own. Only that list has the filter `code`. */
 export const rejectedFollowUp = 'rejected follow-up'
 
-/** The pause in typing after which a search starts, in milliseconds. */
 const typingPauseMs = 300
 
 /** The link to the list with its last filters. */

@@ -30,7 +30,7 @@ interface ChartProps {
 }
 
 const height = 132
-/** Samples that are further apart than this are not connected, in milliseconds. */
+/** Samples that are further apart than this are not connected. */
 const gapMsMin = 5_000
 const compact = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 })
 
