@@ -8,24 +8,23 @@ import type { Lifetime } from '../std/async/lifetime.ts'
 
 const shareMinDefault = 0.07
 const shareMax = 0.9
-/** The share is adjusted at most this often, in milliseconds. */
 const adjustMs = 100
-/** The maximum time for which tasks run before the event loop gets a turn, in milliseconds. */
+/** The maximum time for which tasks run before the event loop gets a turn. */
 const sliceMs = 1
-/** The maximum credit, in milliseconds. Only measured CPU time causes a larger debt, and a pause of the process does not. */
+/** The maximum credit. Only measured CPU time causes a larger debt, and a pause of the process does not. */
 const balanceMsMax = 20
-/** The estimated time that a process needs for the first result of a watcher, in milliseconds. */
+/** The estimated time that a process needs for the first result of a watcher. */
 const firstResultMs = 0.5
 /** After this many urgent tasks, one ordinary task runs, so that no task waits forever. */
 const urgentInARowMax = 4
 
-/** A key is quiet if it has not changed for this long, in milliseconds. The work for its next change is urgent. */
+/** A key is quiet if it has not changed for this long. The work for its next change is urgent. */
 export const quietMs = 1_000
 
 /** A task must not throw or reject. It counts as running until its promise resolves. */
 type Task = () => Promise<void> | void
 
-/** Estimates the time that a process needs for a request over a link and for its reply, in milliseconds. */
+/** Estimates the time that a process needs for a request over a link and for its reply. */
 export const requestCostMs = (replyLength = 0): number => 0.1 + replyLength / 100_000
 
 export class Pacer {

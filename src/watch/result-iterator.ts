@@ -9,7 +9,6 @@ import type { HeadraceError } from '../std/errors/errors.ts'
 import type { Result, Watcher } from './contract.ts'
 import type { Subscription, Subscriptions } from './subscriptions.ts'
 
-/** The delay before the iterator subscribes again after a transient error, in milliseconds. */
 const retryMs = 500
 const done = { done: true, value: undefined } as const
 

@@ -19,11 +19,10 @@ import { type GroupDependencies, type Member, type Version, WatcherGroup } from 
 
 /** The share of a busy process that the periodic checks may use. */
 const checksShareMin = 0.2
-/** The maximum number of periodic checks that are identifying their callers. */
 const identifyingMax = 500
-/** A watcher whose check is overdue is kept at least this long, so that a takeover does not end it. In milliseconds. */
+/** A watcher whose check is overdue is kept at least this long, so that a takeover does not end it. */
 const overdueMsMin = 5_000
-/** The longest time between two searches for the checks that are due, in milliseconds. */
+/** The longest time between two searches for the checks that are due. */
 const sweepMsMax = 1_000
 
 /** A query's name contains no space, so no key can imitate another query's id. */
@@ -56,7 +55,7 @@ export class Subscriptions {
     return this.#groups.values()
   }
 
-  /** The maximum age of a cached identity that may be used for a watcher, in milliseconds. */
+  /** The maximum age of a cached identity that may be used for a watcher. */
   get identityAgeMsMax(): number {
     return (this.#limits().watchIdentityMs ?? limitTable.watchIdentityMs.default) / 4
   }

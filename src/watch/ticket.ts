@@ -9,7 +9,7 @@ import { createHmac, timingSafeEqual } from 'node:crypto'
 import type { QueryMessage, WatchRequest } from '../link/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** For how long a ticket opens streams, in milliseconds. An open stream outlasts its tickets. */
+/** For how long a ticket opens streams. An open stream outlasts its tickets. */
 const ticketMsMax = 600_000
 
 export function signTicket(secret: string, { query, input, tenant, caller }: QueryMessage, issuedAt: number): string {

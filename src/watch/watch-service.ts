@@ -15,9 +15,8 @@ import { Pacer, requestCostMs } from './pacer.ts'
 import { signTicket } from './ticket.ts'
 import { WatchedKey, type WatchedKeyDependencies } from './watched-key.ts'
 
-/** A result is kept this long without a poll, in milliseconds. A busy edge waits before it polls again. */
+/** A result is kept this long without a poll. A busy edge waits before it polls again. */
 const idleMsMax = 10_000
-/** The interval at which idle results are removed, in milliseconds. */
 const sweepMs = 1_000
 
 type App = Pick<Definition, 'queries' | 'options' | 'partition'>
@@ -38,9 +37,9 @@ export class WatchService {
   #bytes = 0
 
   /**
-   * Every `refreshMs` milliseconds, the service asks for the invalidations of other processes. That is also how an owner
-   * notices that it is cut off from home, and may be missing the commits of its successor. Services that check the
-   * same watchers need the same `ticketSecret`.
+   * Every `refreshMs`, the service asks for the invalidations of other processes. That is also how an owner notices
+   * that it is cut off from home, and may be missing the commits of its successor. Services that check the same
+   * watchers need the same `ticketSecret`.
    */
   constructor(app: App, source: QuerySource, refreshMs = 1_000, ticketSecret: string = randomUUID()) {
     this.#ticketSecret = ticketSecret

@@ -7,6 +7,8 @@
  * - Loads run one after the other, and each reads the databases. So a later result is never older.
  * - A poll gets a result whose load began after every invalidation that preceded the poll. Later invalidations do not
  *   hold the result back, because a key that changes faster than it loads would then never deliver anything.
+ *
+ * A *version* is a count of the key's invalidations.
  */
 import { randomUUID } from 'node:crypto'
 import type { QueryMessage } from '../link/contract.ts'
@@ -19,7 +21,7 @@ import { digestOf } from '../std/hash.ts'
 import { isCallerError, isQueryRejection, type LoadedBody, type Result } from './contract.ts'
 import { quietMs, type TaskQueue } from './pacer.ts'
 
-/** After a load, a key pauses for as long as the load took, within these bounds. In milliseconds. */
+/** After a load, a key pauses for as long as the load took, within these bounds. */
 const pauseMsMin = 10
 const pauseMsMax = 1_000
 /** The longest delay that a Node.js timer supports. */
@@ -36,7 +38,7 @@ export interface WatchedKeyDependencies {
 
 interface WaitingPoll extends Poll, Deferred<WatchReply> {
   readonly message: QueryMessage
-  /** The number of invalidations before the poll arrived. */
+  /** The version when the poll arrived. */
   version: number
   /** The number of loads that had begun before the poll arrived. */
   readonly loads: number
@@ -44,7 +46,7 @@ interface WaitingPoll extends Poll, Deferred<WatchReply> {
 
 interface LoadedResult extends Result {
   readonly id: string
-  /** The number of invalidations before the load began. */
+  /** The version when the load began. */
   readonly version: number
   /** The time at which the previous result was invalidated, on the monotonic clock. */
   readonly changedAt: number
@@ -54,7 +56,6 @@ interface LoadedResult extends Result {
 export class WatchedKey {
   readonly #dependencies: WatchedKeyDependencies
   readonly #polls = new Set<WaitingPoll>()
-  /** The number of invalidations so far. */
   #version = 0
   #loads = 0
   #loaded: LoadedResult | null = null
@@ -80,7 +81,6 @@ export class WatchedKey {
     return this.#loaded?.version === this.#version ? this.#loaded.id : undefined
   }
 
-  /** Returns for how long no poll has waited, in milliseconds. */
   idleMs(now: number): number {
     return this.#polls.size > 0 || this.#isBusy ? 0 : now - this.#polledAt
   }

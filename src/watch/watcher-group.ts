@@ -19,10 +19,9 @@ import { type Pacer, quietMs, requestCostMs, type TaskQueue } from './pacer.ts'
 /** The maximum number of watchers that one task writes to, and the maximum total length of what it writes. */
 const writesPerTaskMax = 64
 const lengthPerTaskMax = 1024 * 1024
-/** The bounds of the delay before a failed poll is repeated, in milliseconds. */
 const retryBaseMs = 50
 const retryMaxMs = 1_000
-/** If polls have failed for this long, the watchers get the error, and can try another node. In milliseconds. */
+/** If polls have failed for this long, the watchers get the error, and can try another node. */
 const failingMsMax = 3_000
 
 /** What a watcher remembers of the last result that it was sent. The result itself can then be freed. */
@@ -55,7 +54,6 @@ export class WatcherGroup {
   readonly #members = new Set<Member>()
   #newest: { readonly result: Result; readonly version: Version } | null = null
   #resultId: string | undefined
-  /** The poll in flight. */
   #poll: { readonly waits: boolean; readonly cancellation: AbortController } | null = null
   #failures = 0
   #failingSince = 0

@@ -7,17 +7,14 @@ import type { DeadLetter, HomeCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { ThroughputEstimator } from './throughput-estimator.ts'
 
-/** The minimum and maximum retry delay that is suggested to a refused caller, in milliseconds. */
 const retryAfterMinMs = 1_000
 const retryAfterMaxMs = 60_000
 
-/** Holds all counters of waiting work, and checks them against the app's limits. */
 export class AdmissionControl {
   readonly #limits: Limits
   readonly throughput: ThroughputEstimator
   /** The number of callers that are waiting for a response to a command. */
   callers = 0
-  /** The number of requests in the waiting room. */
   inRoom = 0
   roomBytes = 0
   /** The number of accepted commands that are in memory and are not persisted in home. */
@@ -31,19 +28,14 @@ export class AdmissionControl {
   #parkedBytes: number
   /** The approximate number of commands in the command queue that have not yet been delivered to the owner. */
   inQueue = 0
-  /** The number of outcomes that are stored in home. */
   outcomes: number
   /** The number of outcomes that this owner has produced. */
   decided = 0
-  /** The number of events that are waiting to be published. */
   events: number
-  /** The number of dead events, which were set aside for an operator. */
   deadEvents: number
   readonly deadEventsMax: number
-  /** The number of dead letters in home. */
   deadLetters: number
   readonly deadLettersMax: number
-  /** The number of follow-ups in home. */
   followUps: number
   readonly scheduledMax: number
   /** The names of the commands that have produced a dead letter since the number of dead letters reached `deadLettersMax`. */
@@ -66,27 +58,23 @@ export class AdmissionControl {
     this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
   }
 
-  /** The expected wait of a new command, in milliseconds. Parked commands are not counted, because they do not delay other commands. */
+  /** Parked commands are not counted, because they do not delay other commands. */
   get expectedWaitMs(): number {
     return this.throughput.estimateMs(this.commandsAhead + this.inRoom, this.bytesAhead + this.roomBytes)
   }
 
-  /** The approximate input size of `commandsAhead`. */
   get bytesAhead(): number {
     return this.readyBytes + (this.inHome > this.parked ? Math.max(0, this.bytesInHome - this.#parkedBytes) : 0)
   }
 
-  /** How many batches `commandsAhead` would fill. */
   get batchesAhead(): number {
     return Math.max(this.commandsAhead / this.#limits.batchCommandsMax, this.bytesAhead / this.#limits.batchBytesMax)
   }
 
-  /** The number of accepted commands that are queued ahead of a new command. */
   get commandsAhead(): number {
     return Math.max(0, this.inHome - this.parked) + this.inQueue + this.ready
   }
 
-  /** True if the commands that are persisted in home have reached `waitingCommandsMax` or `waitingBytesMax`. */
   get isHomeFull(): boolean {
     return this.inHome >= this.#limits.waitingCommandsMax || this.bytesInHome >= this.#limits.waitingBytesMax
   }
@@ -102,10 +90,7 @@ export class AdmissionControl {
     if (commands > 0) this.throughput.recordBatch(commands, ms)
   }
 
-  /**
-   * Returns the error with which a command of this size is refused now, or null if the command can be admitted. The
-   * error is 'overloaded', 'queue-full' or 'queue-slow', and includes a retry delay.
-   */
+  /** Returns 'overloaded', 'queue-full' or 'queue-slow' with a retry delay, or null if a command of this size can be admitted. */
   refusal(bytes: number, outcomesMax = this.#limits.outcomesMax, scheduledMax = this.scheduledMax): HeadraceError | null {
     const { inFlightMax, waitingCommandsMax, waitingBytesMax, expectedWaitMsMax, eventsMax } = this.#limits
     const { callers, bytesInHome, events, outcomes } = this
@@ -153,9 +138,8 @@ export class AdmissionControl {
   }
 
   /**
-   * Returns a 'queue-full' error if commands with this name are refused because of `deadLettersMax`, and null
-   * otherwise. Commands that were already accepted can still become dead letters. A dead letter is never deleted to
-   * free capacity.
+   * Returns 'queue-full' if `deadLettersMax` refuses commands with this name. Accepted commands can still become dead
+   * letters, and a dead letter is never deleted to free capacity.
    */
   refusalOf(command: string): HeadraceError | null {
     if (this.#failingCommands.size === 0 || !this.#failingCommands.has(command)) return null
@@ -170,7 +154,6 @@ export class AdmissionControl {
     for (const { command } of deadLetters) if (++this.deadLetters >= this.deadLettersMax) this.#failingCommands.add(command)
   }
 
-  /** Records that `count` dead letters were redriven or dropped. */
   deadLettersRemoved(count: number): void {
     this.deadLetters -= count
     if (this.deadLetters < this.deadLettersMax) this.#failingCommands.clear()
@@ -186,7 +169,6 @@ export class AdmissionControl {
     this.readyBytes += commands * bytes
   }
 
-  /** Updates the counters after a command was added to home (1) or removed from home (-1). */
   adjustInHome(commands: 1 | -1, bytes: number): void {
     this.inHome += commands
     this.bytesInHome += commands * bytes

@@ -6,7 +6,7 @@ import { adjustCount } from '../../std/collections/adjust-count.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/** The maximum number of commands in this queue. Edges normally enforce their own lower limits first. */
+/** Edges normally enforce their own lower limits first. */
 const commandsMax = 1_000_000
 
 export const bulkQueueFullError = new HeadraceError('queue-slow', undefined, { retryAfterMs: 1_000 })
@@ -23,13 +23,13 @@ export const isCommandSpecific = ({ code }: HeadraceError): boolean => code === 
 
 interface QueuedLine {
   readonly entry: { readonly id: string; readonly key: string }
-  /** The time at which this line (command) of a bulk request arrived, on the monotonic clock. */
+  /** When the line arrived, on the monotonic clock. */
   readonly takenAt: number
 }
 
 export class BulkQueue<Line extends QueuedLine> {
   #commands = new Deque<Line>()
-  /** The number of queued commands for each id. With this index, a lookup by id does not block the owner by scanning the whole queue. */
+  /** With this index, a lookup by id does not block the owner by scanning the whole queue. */
   readonly #countById = new Map<string, number>()
   readonly #countByKey = new Map<string, number>()
   readonly #waitMsMax: number
@@ -61,8 +61,8 @@ export class BulkQueue<Line extends QueuedLine> {
   }
 
   /**
-   * Dequeues, in order, the commands for which there is capacity. A command that cannot be admitted is dequeued with
-   * its refusal error in two cases: it has waited too long, or the reason for the refusal applies only to this command.
+   * Dequeues the commands for which there is capacity, in order. A command is dequeued with its refusal if it has
+   * waited too long, or if the refusal applies only to this command.
    */
   drain(refusalOf: (command: Line) => HeadraceError | null, onDequeue: (command: Line, refusal: HeadraceError | null) => void): void {
     for (let next = this.#commands.peek(); next !== undefined; next = this.#commands.peek()) {
@@ -75,7 +75,6 @@ export class BulkQueue<Line extends QueuedLine> {
     }
   }
 
-  /** Removes and returns all queued commands. */
   clear(): Line[] {
     const commands = [...this.#commands]
     this.#commands = new Deque()

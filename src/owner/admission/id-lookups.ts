@@ -20,26 +20,14 @@ import { scopedId } from '../outcome.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 const roundIdsMax = 1_000
-/**
- * The id of a refused command is looked up in case the command was accepted earlier. Where this lookup is optional, it
- * is skipped while at least this many ids are waiting to be looked up.
- */
+/** An optional lookup is skipped while at least this many ids are waiting. */
 const backlogIdsMax = 10_000
-/**
- * Command id lookups have a time budget, and each round of lookups uses up its duration multiplied by this factor. A
- * factor of 4 limits lookups to a quarter of the time.
- */
+/** Each round incurs a debt of its duration times this factor, which limits lookups to a quarter of the time. */
 const chargeFactor = 4
-/**
- * Lookups run without a pause until they have exceeded that budget by this many milliseconds.
- */
+/** Rounds run without a pause until their debt exceeds this. */
 const burstMs = 50
-/**
- * The maximum pause between two rounds of lookups, in milliseconds. Without this limit,
- * a round that waited seconds for home would cause a very long pause.
- */
+/** Without this limit, a round that waited seconds for home would cause a very long pause. */
 const pauseMsMax = 250
-/** The pause before a command in progress is looked up again, in milliseconds. */
 const pollMs = 50
 
 /**
@@ -54,19 +42,15 @@ export type IdLookupResult =
 export interface IdLookupsDependencies {
   readonly home: Pick<Home, 'waitingAmong' | 'outcomes'>
   readonly backlog: Pick<Backlog, 'commandLists' | 'callers' | 'isIdle'>
-  /** Aborts when the owner stops, which cancels all pauses between lookups. */
   readonly stopped: AbortSignal
 }
 
 export class IdLookups {
   readonly #dependencies: IdLookupsDependencies
-  /** The command ids that are waiting to be looked up, oldest first. */
+  /** Oldest first. */
   readonly #pending = new Map<string, Deferred<IdLookupResult>>()
   readonly #coalescer = new Coalescer(() => this.#runRound())
-  /**
-   * Id lookups may use only a share of the owner's time, so each lookup incurs a time debt. This is when the debt of
-   * all earlier lookups will be paid off, on the monotonic clock.
-   */
+  /** When the debt of all earlier rounds will be paid off, on the monotonic clock. */
   #paidAt = 0
   #poll: Promise<void> | null = null
 
@@ -78,10 +62,7 @@ export class IdLookups {
     return this.#pending.size >= backlogIdsMax
   }
 
-  /**
-   * Looks up a command id in memory and in home. The call never shares a lookup that started before it. Rejects with
-   * home's error if home cannot be read.
-   */
+  /** Never shares a lookup that started before the call. Rejects with home's error if home cannot be read. */
   find(id: string): Promise<IdLookupResult> {
     const result = this.#pending.get(id) ?? deferred<IdLookupResult>()
     this.#pending.set(id, result)
@@ -89,7 +70,7 @@ export class IdLookups {
     return result.promise
   }
 
-  /** Resolves when it is time to look up a command id again. All callers share one timer, so their next lookups are batched together. */
+  /** All callers share one timer, so that their next lookups are batched together. */
   nextPoll(): Promise<void> {
     this.#poll ??= pause(pollMs, this.#dependencies.stopped).then(() => {
       this.#poll = null
@@ -98,8 +79,8 @@ export class IdLookups {
   }
 
   /**
-   * Returns true if home has this command or its outcome, with the same id and the same input. Waits while home cannot
-   * be read. Returns false after the owner has stopped.
+   * Returns true if home has this command or its outcome, with the same id and input. Waits while home cannot be read.
+   * Returns false after the owner has stopped.
    */
   async isInHome(message: CommandMessage): Promise<boolean> {
     const id = validScopedId(message)
@@ -174,10 +155,7 @@ export function validScopedId(message: CommandMessage): string | null {
   return isName(message.command) ? scopedId(message.command, message.tenant, message.id) : null
 }
 
-/**
- * The input of a refused command, which may be a resend of an accepted command. The input is parsed and hashed only if
- * the command's id is already known, and the digest is reused when the id is looked up again.
- */
+/** The input is parsed and hashed only if the command's id is already known, and at most once. */
 export class RefusedInput {
   readonly #input: string
   #digest: string | null | undefined
@@ -187,7 +165,7 @@ export class RefusedInput {
     this.#input = input
   }
 
-  /** The digest of the input. Null if the input is not valid JSON. */
+  /** Null if the input is not valid JSON. */
   get digest(): string | null {
     try {
       if (this.#digest === undefined) this.#digest = digestOfJson(parseJson(this.#input, { name: 'The input' }))
@@ -197,7 +175,6 @@ export class RefusedInput {
     return this.#digest
   }
 
-  /** Returns true if the stored digest matches this input. */
   matches(stored: string): boolean {
     const { digest } = this
     if (this.#compared?.stored !== stored)

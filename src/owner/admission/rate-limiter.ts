@@ -12,29 +12,21 @@
 import type { Rate, Rates } from '../../app/rate-limits.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 
-/**
- * The maximum number of tenants or keys that one rate limit tracks. Above it, the least recently used entry is deleted,
- * and its count restarts from zero.
- */
+/** Above this many tenants or keys, a limit deletes the least recently used entry, whose count restarts from zero. */
 const namesMax = 1_000_000
 /**
- * The number of commands between two sweeps for expired rate limit entries. Sweeps are infrequent, because iterating
- * over a Map must first skip the empty slots that deleted entries have left at its front.
+ * Sweeps are infrequent, because iterating over a Map must first skip the empty slots that deleted entries have left at
+ * its front.
  */
 const sweepEveryCommands = 1_024
 
-/**
- * A previous owner may have left commands unfinished. The rate limiter assumes that they were all accepted within a
- * period of this many milliseconds. This determines how large a burst of resent commands is allowed.
- */
+/** The period in which a previous owner is assumed to have accepted its backlog. */
 const backlogMsMax = 120_000
 
-/** The tenant and the key of a command. */
 type RateSubjects = { readonly [K in keyof Rates]-?: string }
 
 export class RateLimiter {
   readonly #appCounters: readonly RateCounter[]
-  /** The rate limit counters that apply to each command, by command name. */
   readonly #countersByCommand: ReadonlyMap<string, readonly RateCounter[]>
 
   /** `now` is a monotonic clock, in milliseconds. */
@@ -54,7 +46,6 @@ export class RateLimiter {
     for (const counter of this.#countersByCommand.get(command) ?? []) counter.check(subjects)
   }
 
-  /** Counts an admitted command against its rate limits. */
   count(command: string, subjects: RateSubjects): void {
     for (const counter of this.#countersByCommand.get(command) ?? []) counter.add(subjects)
   }
@@ -65,8 +56,8 @@ export class RateLimiter {
   }
 
   /**
-   * Enforces the rate limits for a resent command that a previous owner may have accepted, and is called instead of
-   * `check`. Such commands have separate rate counters, which this method checks and updates.
+   * Checks and updates the backlog's counters. Called instead of `check` for a command that a previous owner may have
+   * accepted.
    */
   checkBacklog(command: string, subjects: RateSubjects): void {
     const counters = (this.#countersByCommand.get(command) ?? []).map(({ backlogCounter }) => backlogCounter)
@@ -87,15 +78,9 @@ class RateCounter {
   /** The rate limit as it is reported to clients. `policy` names the limit, for example `tenant` or `order.buy/key`. */
   readonly #limit: Rate & { readonly policy: string }
   readonly #now: () => number
-  /**
-   * For each tenant or key, the time at which the full allowance of its rate limit is available again. The most
-   * recently used entry comes last.
-   */
+  /** When the full allowance is available again. The most recently used entry comes last. */
   readonly #emptyAt = new Map<string, number>()
-  /**
-   * An extra burst allowance, expressed as a time in milliseconds. A burst may additionally contain as many commands as
-   * the rate limit allows in this time.
-   */
+  /** A burst may additionally contain as many commands as the rate allows in this time. */
   readonly #extraMs: number
   #sinceSweep = 0
   #backlogCounter: RateCounter | null = null
@@ -118,7 +103,7 @@ class RateCounter {
     const { commands, seconds } = this.#limit
     const windowMs = seconds * 1_000
     const waitMs = emptyAt + windowMs / commands - windowMs - this.#extraMs - this.#now()
-    // The rate limiter's timestamps are sums of fractional milliseconds, so allow for rounding errors.
+    // The timestamps are sums of fractional milliseconds, so allow for rounding errors.
     if (waitMs <= 1e-6) return
     throw new HeadraceError(
       'rate-limited',
@@ -132,8 +117,7 @@ class RateCounter {
     const { commands, seconds } = this.#limit
     const now = this.#now()
     const windowMs = seconds * 1_000
-    // A backlog of resent commands may use up the rate limit's current allowance, but must not use up future allowance too. So
-    // cap the time at which the full allowance is available again.
+    // A backlog may use up the current allowance, but not the future allowance too.
     const emptyAt = Math.min(now + windowMs + this.#extraMs, Math.max(now, this.#emptyAt.get(name) ?? now) + windowMs / commands)
     this.#emptyAt.delete(name)
     this.#emptyAt.set(name, emptyAt)
@@ -148,9 +132,8 @@ class RateCounter {
   }
 
   /**
-   * Deletes the oldest rate limiter entries, if their tenant or key has its full allowance again. Deletes at most two
-   * such entries for each command that was counted since the last sweep. Also deletes the oldest entries while there
-   * are more than `namesMax`.
+   * Deletes the oldest entries that have their full allowance again, at most two for each command since the last sweep.
+   * Also deletes the oldest entries while there are more than `namesMax`.
    */
   #sweep(now: number): void {
     let deleted = 0

@@ -44,7 +44,6 @@ export class ThroughputEstimator {
     }
   }
 
-  /** Estimates how long it takes to apply this many commands with this total input size, in milliseconds. */
   estimateMs(commands: number, bytes: number): number {
     const byCommands = commands * Math.min(this.#commandMs.value, this.#commandMsMax.value)
     if (this.#commandMs.isTrimmed) return byCommands

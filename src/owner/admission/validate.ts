@@ -28,7 +28,7 @@ export interface ValidatedCommand extends ValidatedInput {
   /** The command's id, scoped by command name and tenant so that it is unique in home. */
   readonly id: string
   readonly digest: string
-  /** The time at which the command was accepted, in milliseconds since 1970. */
+  /** In milliseconds since 1970. */
   readonly acceptedAt: number
   /** Present if the command has `partitionBy`. */
   readonly routingValue?: string | undefined
@@ -36,14 +36,13 @@ export interface ValidatedCommand extends ValidatedInput {
 
 /** A command that was validated when it was accepted. Its schemas run again when the command is applied. */
 export interface AcceptedCommand extends Omit<ValidatedCommand, 'command' | keyof ValidatedInput> {
-  /** The command's definition, or null if the app no longer defines the command. */
   readonly command: AnyCommand | null
 }
 
 /**
- * Validates a command message. Returns a promise only if one of the command's schemas is asynchronous. Throws, or
- * rejects with, 'command-unknown', 'tenant-invalid', 'id-invalid', 'body-too-large', 'body-not-json', 'caller-unknown',
- * 'caller-refused', 'input-invalid', 'key-invalid' or 'handler-timeout'.
+ * Returns a promise only if one of the command's schemas is asynchronous. Throws, or rejects with, 'command-unknown',
+ * 'tenant-invalid', 'id-invalid', 'body-too-large', 'body-not-json', 'caller-unknown', 'caller-refused',
+ * 'input-invalid', 'key-invalid' or 'handler-timeout'.
  */
 export function validateCommand(
   commands: ReadonlyMap<string, AnyCommand>,
@@ -83,10 +82,7 @@ export function validateAs(
   return validated instanceof Promise ? validated.then(toCommand) : toCommand(validated)
 }
 
-/**
- * Runs the app's schemas on an input and on the serialized caller identity, and returns their output. Throws, or
- * rejects with, the validation error if a schema refuses its value.
- */
+/** Returns the output of the app's schemas. Throws, or rejects with, the validation error if a schema refuses its value. */
 export function validateInputAndCaller(
   command: AnyCommand,
   input: unknown,
@@ -106,7 +102,6 @@ export function validateInputAndCaller(
     : { value, caller: validatedCaller }
 }
 
-/** Validates the tenant and the id of a command. Throws 'tenant-invalid' or 'id-invalid'. */
 export function checkAddress({ tenant, id }: Pick<CommandAddress, 'tenant' | 'id'>): void {
   checkTenant(tenant)
   if (typeof id !== 'string' || !idPattern.test(id))
@@ -117,8 +112,8 @@ export function checkAddress({ tenant, id }: Pick<CommandAddress, 'tenant' | 'id
 }
 
 /**
- * Returns the definition of a command that a caller names. Throws 'command-unknown' if the app does not define the
- * command, or if the command is internal. Both cases get the same error, so that callers cannot discover internal names.
+ * Throws 'command-unknown' for an undefined command and an internal one alike, so that callers cannot discover internal
+ * names.
  */
 export function requireCommand(commands: ReadonlyMap<string, AnyCommand>, name: string): AnyCommand {
   const command = commands.get(name)

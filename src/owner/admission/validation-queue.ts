@@ -24,28 +24,23 @@ import { type Reply, Waiter } from '../backlog/waiter.ts'
 const lookupsMin = 1_000
 
 /**
- * After a refusal with one of these codes, the owner does not look up whether the command's id was accepted earlier,
- * unless the message is marked as resent (`again`). These refusals are short-lived, and they occur when the owner has
- * no time to spare.
+ * These refusals skip the lookup, unless the message is marked as resent (`again`). They are short-lived, and they
+ * occur when the owner has no time to spare.
  */
 const overloadCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>(['overloaded', 'queue-slow'])
 
 export interface ValidationQueueDependencies {
   /**
-   * The maximum number of commands in flight. The same limit applies separately to refused commands that may be
-   * resends. Such a command waits for the lookup of its id, or for the outcome of the original command.
+   * This limit also applies, separately, to refused commands that wait for a lookup or for the outcome of the original
+   * command.
    */
   readonly inFlightMax: number
   /** Admits a validated command. Throws the reason if the command is refused. */
   readonly admit: (checked: ValidatedCommand, message: CommandMessage, caller: Caller) => Taken
-  /**
-   * Checks whether a command that is about to be refused is a resend of an accepted command. Resolves with the response
-   * to that resend, or with null if the refusal stands.
-   */
+  /** Resolves with the reply if the command is a resend of an accepted command, or with null if the refusal stands. */
   readonly resolveResend: (incoming: IncomingCommand, refusal: HeadraceError) => Promise<Reply | null>
   /** Called when a command is not admitted, because other callers may be waiting for its id. */
   readonly onNotAdmitted: (address: CommandAddress, error: HeadraceError) => void
-  /** Called with the reply that is sent to the caller of a command that was not admitted. */
   readonly onReply: (message: CommandMessage, reply: Reply) => void
 }
 
@@ -75,10 +70,7 @@ export class IncomingCommand extends Waiter implements Taken {
     if (this.#delegate !== null) leave(this.#delegate)
   }
 
-  /**
-   * Makes `handle` responsible for the command. Calls of `keep` and `leave` are passed on to `handle`, including a call
-   * that was already made.
-   */
+  /** Passes calls of `keep` and `leave` on to `handle`, including a call that was already made. */
   delegateTo(handle: Taken): void {
     this.#delegate = handle
     if (this.#hasLeft) leave(handle)
@@ -88,32 +80,28 @@ export class IncomingCommand extends Waiter implements Taken {
 
 export class ValidationQueue {
   readonly #dependencies: ValidationQueueDependencies
-  /** The commands that are being validated. */
   readonly #validating = new Set<IncomingCommand>()
-  /** The commands whose refusal is held back until an id lookup has shown whether they were accepted earlier. */
   readonly #awaitingLookup = new Set<IncomingCommand>()
-  /** How many of the commands that wait for a lookup of their id came as single requests, rather than in a bulk request. */
+  /** How many of `#awaitingLookup` came as single requests, rather than in a bulk request. */
   #singlesAwaitingLookup = 0
-  /** For each command name, a promise that resolves when the last command in asynchronous validation has been admitted or refused. */
+  /** Each promise resolves when the last command in asynchronous validation has been admitted or refused. */
   readonly #lastValidationByName = new Map<string, Promise<void>>()
 
   constructor(dependencies: ValidationQueueDependencies) {
     this.#dependencies = dependencies
   }
 
-  /** The number of callers whose commands are waiting for validation or for an id lookup. */
   get size(): number {
     return this.#validating.size + this.#awaitingLookup.size
   }
 
-  /** Returns true if a command with this name, tenant and id is being validated. */
   has({ command, tenant, id }: CommandAddress): boolean {
     for (const { message } of this.#validating)
       if (message.id === id && message.command === command && message.tenant === tenant) return true
     return false
   }
 
-  /** Returns true if commands with this name are being validated. A new command with the same name must then queue behind them. */
+  /** While this is true, a new command with the same name must join the queue. */
   isValidating(command: string): boolean {
     return this.#lastValidationByName.size > 0 && this.#lastValidationByName.has(command)
   }
@@ -160,10 +148,7 @@ export class ValidationQueue {
     this.#awaitingLookup.clear()
   }
 
-  /**
-   * Admits the command once it has been validated and the `previous` command has been admitted or refused. Refuses the
-   * command on an error. Never rejects.
-   */
+  /** Waits for the validation and for the `previous` command. Refuses the command on an error. Never rejects. */
   async #admit(
     incoming: IncomingCommand,
     validation: ValidatedCommand | Promise<ValidatedCommand>,
@@ -171,7 +156,7 @@ export class ValidationQueue {
   ): Promise<void> {
     try {
       const [checked] = await Promise.all([validation, previous])
-      // The caller is null if the validation queue was closed while the command was being validated. The command is then dropped.
+      // The caller is null if the queue was closed during the validation. The command is then dropped.
       if (incoming.caller !== null) {
         const handle = this.#dependencies.admit(checked, incoming.message, incoming.caller)
         incoming.detachCaller()
@@ -198,9 +183,8 @@ export class ValidationQueue {
   }
 
   /**
-   * Returns the refusal to send immediately, or null if the command's id must be looked up first, because the command
-   * may have been accepted earlier. Lines of bulk requests and resent commands are exempt from the limit on concurrent
-   * lookups, because they have separate limits.
+   * Returns null if the id must be looked up first. Lines of bulk requests and resent commands are exempt from the
+   * limit on concurrent lookups, because they have separate limits.
    */
   #refusalWithoutLookup({ again, patient }: CommandMessage, error: HeadraceError): HeadraceError | null {
     if (again) return null
@@ -209,7 +193,7 @@ export class ValidationQueue {
     return error.retryable ? error : tooManyLookups
   }
 
-  /** Looks up the id of a refused command, and resolves with the reply for its caller. Never rejects. */
+  /** Resolves with the reply for the caller. Never rejects. */
   async #lookUp(incoming: IncomingCommand, error: HeadraceError, previous: Promise<void> | undefined): Promise<Reply> {
     const singles = incoming.message.patient || incoming.message.again ? 0 : 1
     this.#awaitingLookup.add(incoming)
@@ -228,10 +212,7 @@ export class ValidationQueue {
   }
 }
 
-/**
- * A refused command waits for a lookup of its id, in case it was accepted earlier. The `details` of this error tell an
- * edge that only these lookups are overloaded, and that valid commands are not affected.
- */
+/** The `details` tell an edge that only the lookups are overloaded, and that valid commands are not affected. */
 const tooManyLookups = new HeadraceError(
   'overloaded',
   'Too many refused commands are waiting for a lookup of their ids (inFlightMax). Send the command again after the pause.',

@@ -24,7 +24,7 @@ const allowances: Readonly<Record<Priority, { readonly wait: number; readonly me
   normal: { wait: 1, memory: 0.9 },
   high: { wait: 2, memory: 0.95 },
 }
-/** A caller that only needs its command stored waits for its turn for at most this long, in milliseconds. */
+/** A caller that only needs its command stored waits for its turn for at most this long. */
 const storeWaitMsMax = 1_000
 /**
  * A new process needs up to this much more time for each of its first commands, and at most three times the time, while
@@ -64,7 +64,6 @@ export class WaitingRoom implements Iterable<CommandState> {
     return this.#all.size
   }
 
-  /** How long the oldest request has waited, in milliseconds. */
   get oldestMs(): number {
     const oldest = this.#all.first
     return oldest === undefined ? 0 : performance.now() - oldest.takenAt

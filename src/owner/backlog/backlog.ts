@@ -42,10 +42,7 @@ export interface BacklogOptions {
   readonly blocked: readonly BlockedKey[]
 }
 
-/**
- * The maximum number of commands in one append to home. It is larger than a batch, because a burst must be stored
- * faster than it can be applied.
- */
+/** An append is larger than a batch, because a burst must be stored faster than it can be applied. */
 const appendCommandsMax = 2_048
 
 const callerLeftError = new HeadraceError('wait-aborted', 'The caller left before the command was accepted.')
@@ -75,26 +72,20 @@ export class Backlog {
   readonly #ready: ReadyQueue
   readonly #blockedKeys: BlockedKeys
   readonly #suspects: SuspectGroups
-  /** The commands that are waiting to be persisted in home. */
   #toPersist: CommandState[] = []
-  /** The number of commands that are being spilled to home: they are not persisted yet, and are not in the ready queue either. */
+  /** The number of commands on their way to home, which are neither persisted nor in the ready queue. */
   #spilling = 0
   /**
-   * The position of the first suspect that is waiting to be persisted in home. Until the suspect is persisted, its key
-   * is not blocked, and later commands of that key could overtake it. So no command with a higher position may enter a
-   * batch.
+   * Until a suspect is persisted, its key is not blocked, and later commands of that key could overtake it. So no
+   * command may enter a batch from behind the first suspect that is waiting to be persisted.
    */
   #firstSuspectPosition = Number.POSITIVE_INFINITY
   /** The commands of the most recent batch, and the commands that were most recently passed to home to be persisted. */
   #batch: readonly CommandState[] = []
   #persisting: readonly CommandState[] = []
-  /** The highest position that has been assigned to a command. */
   position: number
   readonly #positionStep: number
-  /**
-   * True if home may contain waiting commands that have not been read into memory yet. In the order of application,
-   * they come after the commands in memory.
-   */
+  /** True if home may have waiting commands that have not been read into memory. They come after the commands in memory. */
   #hasUnread: boolean
   #wake: (() => void) | null = null
 
@@ -129,10 +120,7 @@ export class Backlog {
     return found
   }
 
-  /**
-   * Returns true if a caller is waiting for the command with this id. Checks the queue of commands from bulk requests,
-   * and the index of waiting callers by command id. It does not scan the commands in memory.
-   */
+  /** Checks the bulk queue and the index of waiting callers. Does not scan the commands in memory. */
   isAwaited(id: string): boolean {
     return this.callers.has(id) || this.#bulkQueue.has(id)
   }
@@ -151,7 +139,6 @@ export class Backlog {
     return this.#hasUnread || this.#blockedKeys.hasDueKeys
   }
 
-  /** The number of keys that a dead letter blocks. */
   get heldKeyCount(): number {
     return this.#blockedKeys.heldCount
   }
@@ -160,10 +147,7 @@ export class Backlog {
     return this.#blockedKeys.has(key)
   }
 
-  /**
-   * Returns a 'key-blocked' error if the number of the key's parked commands plus `queued` (its commands that are still
-   * in the command queue) has reached `keyParkedMax`. Otherwise returns null.
-   */
+  /** Returns 'key-blocked' if the key's parked commands and those in the command queue (`queued`) have reached `keyParkedMax`. */
   keyRefusal(key: string, queued: number): HeadraceError | null {
     return this.#blockedKeys.refusal(key, queued)
   }
@@ -181,19 +165,17 @@ export class Backlog {
     return this.#blockedKeys.all()
   }
 
-  // Methods that add commands to the backlog.
-
   /**
-   * Adds a validated command to the backlog. Throws 'key-blocked', 'overloaded', 'queue-full' or 'queue-slow', each
-   * with a retry delay. After `close`, throws the error that the backlog was closed with.
+   * Throws 'key-blocked', 'overloaded', 'queue-full' or 'queue-slow', each with a retry delay. After `close`, throws
+   * the error that the backlog was closed with.
    */
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     if (this.callers.closed !== null) throw this.callers.closed
     const { again, patient, prompt } = message
     const entry = entryOf(checked, message, 0)
     const mustWait = prompt && (this.#room.size > 0 || this.admission.batchesAhead >= 1)
-    // A resent command skips the capacity and blocked-key checks, because it may already have been applied. It also skips the
-    // queue in which the commands of bulk requests wait for capacity, because it is older than all of them.
+    // A resent command skips the capacity and blocked-key checks, because it may already have been applied. It also
+    // skips the bulk queue, because it is older than all lines there.
     const refusal = again ? null : this.#refusal(entry)
     const mustQueue = patient && !again && (refusal === null ? !this.#bulkQueue.isEmpty : !isCommandSpecific(refusal))
     if (mustQueue ? this.#bulkQueue.isFull : refusal !== null) throw refusal ?? bulkQueueFullError
@@ -210,7 +192,7 @@ export class Backlog {
     return command
   }
 
-  /** Adds a command that the command queue has delivered. The command queue retains the message until `caller` has received a reply. */
+  /** The command queue retains the message until `caller` has received a reply. */
   deliver(checked: ValidatedCommand | AcceptedCommand, message: CommandMessage, caller: Caller): void {
     this.nextPosition()
     const validated = 'value' in checked ? checked : null
@@ -226,14 +208,14 @@ export class Backlog {
     command.delivered = true
     this.admission.callers += 1
     this.#enqueue(command)
-    // Setting `persistRequested` ensures that the caller is notified if the command is ever persisted in home. Set it only after
-    // the command has been added to the backlog, because `#enqueue` would otherwise persist the command.
+    // With this flag, the caller is notified if the command is ever persisted. If it were set earlier, `#enqueue` would
+    // persist the command.
     command.persistRequested = true
   }
 
   /**
-   * Adds a due follow-up to the backlog. It is durable, because its row stays in home until a commit applies the command
-   * or stores it. If `mustPersist` is true, the command is stored in home before its batch begins.
+   * A due follow-up is durable, because its row stays in home until a commit applies the command or stores it. If
+   * `mustPersist` is true, the command is stored in home before its batch begins.
    */
   addFollowUp(entryAt: (position: number) => Entry, checked: ValidatedCommand | null, mustPersist: boolean): void {
     const entry = entryAt(this.nextPosition())
@@ -248,15 +230,11 @@ export class Backlog {
     return this.#hasUnread
   }
 
-  /** True while the owner's loop waits for work. */
   get isIdle(): boolean {
     return this.#wake !== null
   }
 
-  /**
-   * The number of commands that a command queue or a log may deliver to the backlog now. It is zero while home has
-   * earlier commands that have not been read back into memory.
-   */
+  /** The number of commands that a command queue or a log may deliver now. It is zero while the backlog is spilling. */
   get freeCapacity(): number {
     return this.#hasUnread ? 0 : this.#ready.freeCapacity
   }
@@ -327,7 +305,6 @@ export class Backlog {
     return this.#blockedKeys.refusal(key) ?? this.admission.refusal(input.length)
   }
 
-  /** Admits the queued commands of bulk requests for as long as there is capacity. */
   drainBulkQueue(): void {
     const refusalOf = ({ entry }: Command): HeadraceError | null => this.#refusal(entry)
     this.#bulkQueue.drain(refusalOf, (command, refusal) => {
@@ -336,10 +313,7 @@ export class Backlog {
     })
   }
 
-  /**
-   * Refuses a queued command of a bulk request. The callers of such commands are not yet counted as in flight, so the
-   * in-flight count is incremented here before the reply decrements it.
-   */
+  /** The caller of a queued line is not yet counted as in flight, so it is counted here before the reply decrements the count. */
   #refuseBulkLine(command: CommandState, error: HeadraceError): void {
     this.admission.callers += 1
     this.refuse([command], error)
@@ -357,21 +331,16 @@ export class Backlog {
       this.#toPersist.push(command)
       this.wake()
     } else if (stage === 'over') {
-      // This command was dropped as a duplicate of a command that home already stores. Its caller has been waiting for the
-      // outcome of the stored command.
+      // This command was dropped as a duplicate of a command in home, whose outcome its caller has been waiting for.
       if (caller !== null && this.callers.removeWaiter(entry.id, caller)) caller.kept()
     } else if (inHome) this.#replyOrAwaitOutcome(command)
   }
 
-  // The methods below take the next commands to process out of the backlog of waiting commands.
-
-  /** Resolves when there are commands to apply, to persist, or to read from home. */
   waitForWork(): Promise<void> {
     if (this.#ready.length > 0 || this.#toPersist.length > 0 || this.#room.size > 0 || this.hasMore) return Promise.resolve()
     return new Promise((resolve) => (this.#wake = resolve))
   }
 
-  /** Wakes the owner's loop by resolving a pending `waitForWork` call. */
   wake(): void {
     this.#wake?.()
     this.#wake = null
@@ -432,15 +401,11 @@ export class Backlog {
     return this.#persisting
   }
 
-  /**
-   * Returns the next range of waiting commands to load from home into memory. Returns null if home has none left to
-   * load, or if the memory for waiting commands is more than half full.
-   */
+  /** Returns null if home has nothing left to load, or if the memory for waiting commands is more than half full. */
   nextRead(): ReadRange | null {
     return this.#hasUnread ? this.#ready.nextRead : null
   }
 
-  /** Adds commands that were read back from home to the ready queue. */
   addFromHome(entries: readonly Entry[]): void {
     for (const entry of entries) this.#push(this.#fromHome(entry, 'ready'))
     if (entries.length === 0 && this.#spilling === 0) this.#hasUnread = false
@@ -452,15 +417,11 @@ export class Backlog {
     return command
   }
 
-  /** Returns the keys whose parked commands are to be applied now. */
   takeDue(): DueKeys {
     return this.#blockedKeys.takeDue(this.#limits.batchCommandsMax)
   }
 
-  /**
-   * Selects the commands for one batch. The candidates are the parked commands, read from home, of the blocked keys
-   * that are due for a retry.
-   */
+  /** Selects one batch from the parked commands of the keys that are due for a retry. */
   takeParked(keys: readonly string[], entries: readonly Entry[]): Command[] {
     // A suspect is parked without waiting for its turn, so earlier commands of its key may still be waiting in memory or in home.
     const taken = this.#suspects.take(entries, (position) => this.#waitsBefore(position))
@@ -474,12 +435,7 @@ export class Backlog {
     return (this.#ready.length > 0 || this.#hasUnread) && this.#ready.nextPosition < position
   }
 
-  // The following methods update the backlog with the results that the owner reports.
-
-  /**
-   * Records that these commands were appended to home. `known` lists the ids that home already had, and `outcomes`
-   * holds the stored outcomes of those ids.
-   */
+  /** `known` lists the ids that home already had, and `outcomes` holds the stored outcomes of those ids. */
   persisted(commands: readonly Command[], known: readonly KnownId[], outcomes: ReadonlyMap<string, StoredOutcome>): void {
     const knownById = new Map(known.map((each) => [each.id, each]))
     const replies: PendingReply[] = []
@@ -553,10 +509,7 @@ export class Backlog {
     replies.push(command.replyFor(outcome), ...this.callers.repliesFor(outcome))
   }
 
-  /**
-   * Handles a command whose id is already used by a command in home. If the inputs are equal, the caller waits for the
-   * stored command. Otherwise the new command is refused.
-   */
+  /** If the inputs are equal, the caller waits for the command in home. Otherwise the new command is refused. */
   #handleDuplicate(command: CommandState, known: KnownId): void {
     if (known.digest === command.entry.digest) return this.#attachToExisting(command)
     command.stage = 'over'
@@ -570,8 +523,8 @@ export class Backlog {
   }
 
   /**
-   * Handles the caller of a command that is stored in home. A caller that requested persistence gets the reply 'kept'
-   * (the command is persisted). Any other caller waits for the outcome by id.
+   * For a command that is stored in home: replies 'kept' if the caller asked for that. Any other caller waits for the
+   * outcome by id.
    */
   #replyOrAwaitOutcome(command: CommandState): void {
     if (command.persistRequested) this.callers.sendReplies([{ waiter: command, reply: 'kept' }])
@@ -602,10 +555,7 @@ export class Backlog {
     this.#blockedKeys.incrementParked(key)
   }
 
-  /**
-   * Lets the parked commands of a blocked key be applied next. Called after the key's dead letter has been removed, if
-   * no other dead letter blocks the key.
-   */
+  /** Called after the key's dead letter has been removed, if no other dead letter blocks the key. */
   unblockKey(key: string): void {
     this.#blockedKeys.block(key, 0)
   }

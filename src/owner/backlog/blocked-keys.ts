@@ -6,6 +6,10 @@
  *             operator redrives or drops the dead letter that blocks the key;
  *   due       the retry time has come: the key's parked commands are applied next, in order;
  *   free      no command is parked any more, and the key is no longer tracked.
+ *
+ * A key's *window* is the number of its parked commands that are read for one batch. It is one after a failed attempt,
+ * and then grows, as in TCP's slow start. Otherwise each retry would read and validate a whole batch of commands that
+ * only wait behind the failing command.
  */
 import type { Limits } from '../../app/options.ts'
 import type { BlockedKey, DeadLetter, ParkedPage } from '../../home/contract.ts'
@@ -15,26 +19,18 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import type { RetryDecision } from '../failures/retry-policy.ts'
 
 /**
- * How long parked commands wait after startup, in milliseconds. The delay lets the edges resend the commands that the
- * previous owner did not reply to. Otherwise a command that crashes the process would run before those commands after
- * every restart.
+ * How long parked commands wait after startup, so that the edges can resend the commands that the previous owner did
+ * not reply to. Otherwise a command that crashes the process would run before those commands after every restart.
  */
 const startupDelayMs = 100
 
-/**
- * How much a key's read window (the number of its parked commands that are read for one batch) grows for each parked
- * command that gets its outcome. The window thus grows fourfold with each batch.
- */
+/** The growth for each parked command that gets its outcome. A window thus grows fourfold with each batch. */
 const windowGrowth = 3
 
-/** The command that blocks a key, and its last error. */
 export type BlockCause = Pick<DeadLetter, 'id' | 'command' | 'position' | 'acceptedAt' | 'code' | 'message'>
 
 export interface BlockedKeyInfo extends BlockedKey {
-  /**
-   * The failed command that blocks the key. Null if no command of the key has failed under this owner, for example
-   * because a command was only postponed.
-   */
+  /** Null if no command of the key has failed under this owner, for example because a command was only postponed. */
   readonly cause: BlockCause | null
 }
 
@@ -42,22 +38,16 @@ export type DueKeys = Pick<ParkedPage, 'keys' | 'keyLimit'>
 
 interface Block {
   cause: BlockCause | null
-  /** The time of the next attempt, in milliseconds since 1970. Null if a dead letter blocks the key. */
+  /** In milliseconds since 1970. Null if a dead letter blocks the key. */
   retryAt: number | null
   parked: number
-  /**
-   * The read window: how many of the key's parked commands to read for the next batch. After a failed attempt the
-   * window is one command, and then it grows, as in TCP's slow start. Otherwise each retry would read and validate a
-   * whole batch of commands that only wait behind the failing command.
-   */
   window: number
-  /** Cancels the timer that fires at the key's retry time. Null if no timer is running. */
   cancel: (() => void) | null
 }
 
 /**
- * The state of a key. 'held': a dead letter blocks the key. 'pausing': the key waits for its next attempt. 'due': the
- * key's parked commands are about to be applied, or are being applied. 'free': the key is not blocked.
+ * A waiting key is 'held' if a dead letter blocks it, and otherwise 'pausing'. A key stays 'due' while its commands are
+ * applied.
  */
 export type KeyState = 'held' | 'pausing' | 'due' | 'free'
 
@@ -69,7 +59,6 @@ export class BlockedKeys {
   readonly #onDue: () => void
   readonly #lifetime = new Lifetime()
 
-  /** `blocked`: the keys that were blocked when home was opened. */
   constructor(limits: Pick<Limits, 'keyParkedMax' | 'retryMaxMs'>, blocked: readonly BlockedKey[], onDue: () => void) {
     this.#limits = limits
     this.#onDue = onDue
@@ -90,7 +79,6 @@ export class BlockedKeys {
     return this.#due.size > 0
   }
 
-  /** The number of keys that a dead letter blocks. */
   get heldCount(): number {
     return this.#held.size
   }
@@ -110,8 +98,8 @@ export class BlockedKeys {
   }
 
   /**
-   * Returns 'key-blocked' if no more commands may be parked for this key, and otherwise null. `queued` is the number of
-   * further commands that will be parked when the command queue delivers them.
+   * Returns 'key-blocked' if no more commands may be parked for this key. `queued` is the number of further commands
+   * that will be parked when the command queue delivers them.
    */
   refusal(key: string, queued = 0): HeadraceError | null {
     const parked = (this.#blocks.get(key)?.parked ?? 0) + queued
@@ -124,7 +112,7 @@ export class BlockedKeys {
     )
   }
 
-  /** Blocks a key until `retryAt`, or indefinitely if `retryAt` is null. Changes the retry time if the key is already blocked. */
+  /** A `retryAt` of null blocks the key indefinitely. Changes the retry time if the key is already blocked. */
   block(key: string, retryAt: number | null, parked = 0): void {
     const block = this.#blocks.get(key) ?? { retryAt, parked: 0, window: Infinity, cancel: null, cause: null }
     this.#blocks.set(key, block)
@@ -143,7 +131,7 @@ export class BlockedKeys {
     block.cancel = this.#lifetime.after(ms, 'busy', () => this.#onRetryTime(key, block))
   }
 
-  /** Records why a key is blocked. The cause is shown to operators, and determines the size of the key's next batch. */
+  /** The cause is shown to operators, and determines the size of the key's next batch. */
   recordCause({ entry: { id, key, command, position, acceptedAt }, deadLetter, failure = deadLetter ?? undefined }: RetryDecision): void {
     const block = this.#blocks.get(key)
     if (block === undefined) return
@@ -158,14 +146,12 @@ export class BlockedKeys {
     for (const [key, { retryAt, parked, cause }] of this.#blocks) yield { key, retryAt, parked, cause }
   }
 
-  /** Records that one more command of this key has been parked. */
   incrementParked(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined) this.block(key, 0, 1)
     else block.parked += 1
   }
 
-  /** Records that a parked command of this key has got its outcome. */
   decrementParked(key: string): void {
     const block = this.#blocks.get(key)
     if (block === undefined) return
@@ -175,13 +161,9 @@ export class BlockedKeys {
   }
 
   /**
-   * Removes up to `limit` keys from the set of blocked keys that are due for a retry, and returns them in the order in
-   * which they became due.
-   *
-   * The result's `keyLimit` is the number of parked commands to read per key. It is chosen so that the keys share a
-   * batch of `limit` commands. If a key has fewer commands than its share, the rest goes to the other keys. Each key
-   * also has its own limit on commands per batch (its read window), and `keyLimit` never exceeds the largest of these
-   * limits.
+   * Removes and returns up to `limit` keys, in the order in which they became due. `keyLimit`, the number of parked
+   * commands to read per key, lets the keys share a batch of `limit` commands. If a key has fewer commands than its
+   * share, the rest goes to the other keys. `keyLimit` never exceeds the largest window.
    */
   takeDue(limit: number): DueKeys {
     const keys: string[] = []
@@ -241,7 +223,7 @@ export class BlockedKeys {
 /**
  * Lists the blocked keys as home stores them, sorted by key. Leaves out a key whose dead letter was dropped and that
  * has no parked commands. Home unblocks such a key immediately, but the owner unblocks it only when it next processes
- * the keys that are due for a retry.
+ * the due keys.
  */
 export function listBlockedKeys(blocked: Iterable<BlockedKeyInfo>): BlockedKey[] {
   const keys: BlockedKey[] = []

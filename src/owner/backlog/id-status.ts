@@ -36,37 +36,30 @@ export interface IdStatusDependencies {
   readonly home: Pick<Home, 'waitingAmong' | 'outcomes' | 'redrive'>
   readonly backlog: Backlog
   readonly validationQueue: Pick<ValidationQueue, 'has'>
-  /** Returns true if the command queue may contain a command with this id. */
   readonly mayBeQueued: (id: string) => boolean
   readonly queue?: Pick<CommandQueue, 'holds'> | null
-  /** For how long commands that were sent to the previous owner may still be resent to this owner, in milliseconds. */
   readonly resendWindowMs: number
   /** Resolves once it is known whether another owner has taken over. See `OwnerDependencies`. */
   readonly checkOwnership: (() => Promise<void>) | undefined
-  /** Aborts when the owner stops. */
   readonly stopped: AbortSignal
 }
 
 type StateLookup = () => Promise<OutcomeState>
 
-/** The interval between checks of whether the command queue may still contain a command, in milliseconds. */
 const queuePollMs = 250
-/** The longest time that a retryable refusal is delayed to look up whether the command's id was accepted earlier, in milliseconds. */
+/** The longest time that a lookup delays a retryable refusal. */
 const optionalLookupMsMax = 500
-/**
- * The longest time that a non-retryable refusal is delayed to look up whether the command's id was accepted earlier, in
- * milliseconds. After this time the caller gets 'outcome-unknown'.
- */
+/** The longest time that a lookup delays a non-retryable refusal. After this time the caller gets 'outcome-unknown'. */
 const requiredLookupMsMax = 3_000
 /**
- * Before a command is refused as non-retryable, the owner checks the command queue for an earlier copy of it. This is
- * the longest wait for the queue to deliver the messages that were queued before this owner started, in milliseconds.
+ * Before a non-retryable refusal, the owner checks the command queue for an earlier copy of the command. This is the
+ * longest wait for the delivery of the messages that were queued before this owner started.
  */
 const queueWaitMsMax = 5_000
 
 export class IdStatus {
   readonly #dependencies: IdStatusDependencies
-  /** The time until which commands that were sent to the previous owner may still be resent to this owner, on the monotonic clock. */
+  /** On the monotonic clock. */
   readonly #resendWindowEndsAt: number
   readonly #lookups: IdLookups
   readonly #ownerChecks = new Coalescer(() => this.#assertOwner())
@@ -80,15 +73,11 @@ export class IdStatus {
     this.#resendWindowEndsAt = performance.now() + dependencies.resendWindowMs
   }
 
-  /**
-   * Returns the current status of a command. Throws 'command-unknown', 'tenant-invalid', 'id-invalid', or the error
-   * that stopped the owner.
-   */
+  /** Throws 'command-unknown', 'tenant-invalid', 'id-invalid', or the error that stopped the owner. */
   async state(address: CommandAddress): Promise<OutcomeState> {
     requireCommand(this.#dependencies.commands, address.command)
     checkAddress(address)
-    // Check whether the command may still be on its way to the owner's backlog. Do this before looking up its stored state,
-    // because the command may arrive during that lookup.
+    // Check this before the lookup, because the command may arrive during the lookup.
     const mayArrive = this.#dependencies.validationQueue.has(address) || this.#resendWindowLeftMs > 0
     const stored = await this.#readState(scopedIdOf(address))
     if (stored.state !== 'unknown') return stored
@@ -96,10 +85,7 @@ export class IdStatus {
     return { state: mayArrive ? 'pending' : 'unknown' }
   }
 
-  /**
-   * Waits for the outcome of a command. Throws 'wait-aborted', the error that stops the owner, or 'outcome-missing' if
-   * the id is unknown.
-   */
+  /** Throws 'wait-aborted', the error that stops the owner, or 'outcome-missing' if the id is unknown. */
   async outcome(address: CommandAddress, signal: AbortSignal): Promise<Settled> {
     const outcome = await this.#waitForOutcome(scopedIdOf(address), () => abortable(this.state(address), signal), signal)
     if (outcome === null) throw new HeadraceError('outcome-missing')
@@ -131,8 +117,8 @@ export class IdStatus {
     const otherInputReply = (): Reply | null => (refusal.retryable ? idReusedError({ id }) : null)
     const queueWaitEndsAt = performance.now() + queueWaitMsMax
     if (!mustKnow && this.#lookups.isBehind) return null
-    // The id lookup has no timeout for the commands of a bulk request, because there may be many of them. It also has no timeout
-    // for commands that were resent after an owner change, because such commands wait for the next owner.
+    // The lookup has no timeout for the lines of a bulk request, because there may be many of them, or for resent
+    // commands, because they wait for the next owner.
     const withLookupTimeout = <T>(work: Promise<T>): Promise<T> =>
       message.again || message.patient ? work : withTimeout(work, requiredLookupMsMax, throwLookupTimeout)
     let found = await (mustKnow ? withLookupTimeout(this.#find(id, input)) : withTimeout(this.#find(id, input), optionalLookupMsMax))
@@ -143,8 +129,8 @@ export class IdStatus {
       if (found.state === 'kept') await this.#waitWhilePersisted(id, input, incoming)
       if (found.state === 'unknown') return mustBeOwner ? withLookupTimeout(this.#ownerChecks.run()).then(() => null) : null
       if (found.state === 'perhaps-queued' && !message.again) {
-        // Only a non-retryable 4xx refusal promises the caller that the command will never be applied. Other refusals can be sent
-        // without waiting to find out whether an earlier copy of the command is in the command queue.
+        // Only a non-retryable 4xx refusal promises the caller that the command will never be applied. Other refusals
+        // need not wait for the command queue.
         if (refusal.retryable || refusal.status >= 500) return null
         if (performance.now() >= queueWaitEndsAt) return new HeadraceError('outcome-unknown', undefined, { cause: refusal })
       }
@@ -167,7 +153,7 @@ export class IdStatus {
     await this.#waitForReply(id, lookUp, persistRequested.signal, { isCounted: false }).catch(() => undefined)
   }
 
-  /** Finds out whether an id is pending or has an outcome. `input` is null if the caller has only the id. */
+  /** `input` is null if the caller has only the id. */
   async #find(id: string, input: RefusedInput | null): Promise<IdLookupResult | { readonly state: 'perhaps-queued' }> {
     const { backlog, mayBeQueued, queue } = this.#dependencies
     const { ended } = this.#redrives
@@ -187,15 +173,12 @@ export class IdStatus {
     return this.#find(id, input)
   }
 
-  /** Reports that a command with this id was refused. Callers that wait for the id without having sent a command then look it up again. */
+  /** Makes the callers that wait for the id without having sent a command look it up again. */
   notifyRefused(address: CommandAddress, error: HeadraceError): void {
     this.#dependencies.backlog.callers.refuse(scopedIdOf(address), null, error)
   }
 
-  /**
-   * Redrives dead letters through `Home.redrive`. A concurrent status lookup that finds nothing for its id waits until
-   * the redrive has finished.
-   */
+  /** A concurrent lookup that finds nothing for its id waits until the redrive has finished. */
   redrive(...args: Parameters<Home['redrive']>): Promise<RedriveResult[]> {
     this.#redrives.begun += 1
     const redriving = this.#dependencies.home.redrive(...args).finally(() => {
@@ -206,8 +189,8 @@ export class IdStatus {
   }
 
   /**
-   * Verifies that this process is still the owner. Required before an id is reported as unknown, because a newer owner
-   * may know the id. Throws the error that stopped this owner, and the request then goes to the next owner.
+   * Required before an id is reported as unknown, because a newer owner may know the id. Throws the error that stopped
+   * this owner, and the request then goes to the next owner.
    */
   async #assertOwner(): Promise<void> {
     const { checkOwnership, backlog } = this.#dependencies
@@ -220,10 +203,7 @@ export class IdStatus {
     return this.#resendWindowEndsAt - performance.now()
   }
 
-  /**
-   * Returns true if a command with this id may still arrive from an edge, a node or the command queue, without the
-   * client sending it again.
-   */
+  /** Returns true if an edge, a node or the command queue may still deliver this id, without the client sending it again. */
   #mayArrive(id: string): boolean {
     return this.#resendWindowLeftMs > 0 || this.#dependencies.mayBeQueued(id)
   }
@@ -252,11 +232,11 @@ export class IdStatus {
     }
   }
 
-  /** Waits for the outcome of the command with this id. Resolves with null if the command's status must be looked up again. */
+  /** Resolves with null if the command's status must be looked up again. */
   async #waitForReply(id: string, lookUp: StateLookup, signal: AbortSignal, { isCounted = true } = {}): Promise<Settled | null> {
     const { callers } = this.#dependencies.backlog
     const { promise, resolve, reject } = deferred<Settled | null>()
-    // The promise may be rejected before it is awaited, so prevent an unhandled rejection.
+    // The promise may be rejected before it is awaited.
     promise.catch(() => undefined)
     const caller: Caller = {
       settled: resolve,
@@ -271,8 +251,7 @@ export class IdStatus {
       // Look up the id again, because the outcome may have arrived between the previous lookup and the registration of the waiter.
       const status = await lookUp()
       if (status.state !== 'pending') return status.state === 'done' ? status : null
-      // The command may still be on its way to the owner. There is no notification if it never arrives, so stop waiting for its
-      // outcome once it can no longer arrive.
+      // There is no notification if the command never arrives, so stop waiting once it can no longer arrive.
       if (mayArrive) detach(this.#waitUntilCannotArrive(id, finished.signal).then(resolve))
       return await abortable(promise, signal)
     } finally {

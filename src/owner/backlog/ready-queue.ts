@@ -3,7 +3,6 @@ import type { Limits } from '../../app/options.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import type { CommandState } from '../command.ts'
 
-/** Which commands to read from home. */
 export interface ReadRange {
   readonly after: number
   readonly limit: number
@@ -14,7 +13,6 @@ export class ReadyQueue {
   readonly #limits: Pick<Limits, 'memoryCommandsMax' | 'memoryBytesMax'>
   readonly #commands = new Deque<CommandState>()
   #bytes = 0
-  /** The position of the most recently added command. */
   #lastPosition = 0
 
   constructor(limits: Pick<Limits, 'memoryCommandsMax' | 'memoryBytesMax'>) {
@@ -34,17 +32,14 @@ export class ReadyQueue {
     return this.freeCapacity > 0 && this.#bytes + bytes <= this.#limits.memoryBytesMax
   }
 
-  /**
-   * The range of waiting commands to read next from home, limited to the free capacity of the in-memory queue. Null
-   * while that queue is more than half full.
-   */
+  /** The range to read from home, limited to the free capacity. Null while the queue is more than half full. */
   get nextRead(): ReadRange | null {
     const { memoryCommandsMax, memoryBytesMax } = this.#limits
     if (this.length * 2 > memoryCommandsMax || this.#bytes * 2 > memoryBytesMax) return null
     return { after: this.#lastPosition, limit: this.freeCapacity, bytesMax: memoryBytesMax - this.#bytes }
   }
 
-  /** A lower bound for the position (the number in the order of arrival) of the next command that is taken into a batch. */
+  /** A lower bound for the position of the next command that is taken into a batch. */
   get nextPosition(): number {
     return this.peek()?.entry.position ?? this.#lastPosition + 1
   }
@@ -75,7 +70,7 @@ export class ReadyQueue {
       if (stage === 'home' || stage === 'ready') lastPositionByKey.set(key, Math.max(position, lastPositionByKey.get(key) ?? 0))
     }
     const predecessors: CommandState[] = []
-    // Loop by index, because an iterator takes three times as long. This loop runs for every batch while callers request 202 responses.
+    // An iterator takes three times as long, and this loop runs for every batch while callers request 202 responses.
     for (let index = 0; lastPositionByKey.size > 0 && index < this.length; index++) {
       const command = this.#commands.at(index) as CommandState
       if (!command.inHome && command.entry.position < (lastPositionByKey.get(command.entry.key) ?? 0)) predecessors.push(command)

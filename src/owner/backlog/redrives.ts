@@ -1,6 +1,6 @@
 /**
  * Redrives dead letters: parks them again, ahead of the later commands of their keys. Redrives either a single dead
- * letter, or many dead letters in groups called pages.
+ * letter, or many dead letters in *pages*.
  *
  * Each page is one commit of home, so a command is always either a dead letter or parked, even if the owner or the
  * operator's process dies. Parked commands are applied in separate batches, which alternate with the batches of new
@@ -29,16 +29,10 @@ import type { FollowUps } from '../follow-ups/follow-ups.ts'
 import type { OwnerObserver } from '../observer.ts'
 import type { Backlog } from './backlog.ts'
 
-/**
- * The longest time that the redrive of a page of dead letters waits for the previous page to be applied, and the
- * polling interval during that wait, in milliseconds.
- */
+/** The longest wait for the previous page to be applied. */
 const applyWaitMsMax = 1_000
 const pollMs = 2
-/**
- * The number of bytes by which one page of dead letters that are read for a redrive may exceed `batchBytesMax`. Dead
- * letters contain keys and error messages in addition to their inputs.
- */
+/** How far a page may exceed `batchBytesMax`. Dead letters contain keys and error messages in addition to their inputs. */
 const overheadBytesMax = 1024 ** 2
 
 export class Redrives {
@@ -51,8 +45,8 @@ export class Redrives {
   readonly #observer: Pick<OwnerObserver, 'commandRedriven'>
   readonly #mutex = new Semaphore(1)
   /**
-   * The keys whose parked commands became ready to be applied through a redrive, and were still waiting at the last
-   * check. One list is for the most recently redriven page of dead letters, and the other is for older pages.
+   * The keys that a redrive has made due, and that were still waiting at the last check: of the last page, and of older
+   * pages.
    */
   #lastPageKeys: readonly string[] = []
   #olderPageKeys: readonly string[] = []
@@ -76,8 +70,8 @@ export class Redrives {
   }
 
   /**
-   * Redrives one dead letter regardless of the size of the backlog, because an operator has requested it explicitly.
-   * Resolves with undefined if there is no such dead letter.
+   * Ignores the size of the backlog, because an operator has asked for this dead letter. Resolves with undefined if
+   * there is none.
    */
   async redriveOne(position: number): Promise<RedriveResult | undefined> {
     return (await this.#redrive([position], () => true))[0]
@@ -114,9 +108,8 @@ export class Redrives {
   }
 
   /**
-   * Waits until the previous page (group) of redriven dead letters has been applied. A key that keeps receiving new
-   * commands may have parked commands to apply for a long time, so this method waits for each such key only once. After
-   * that, later pages hold one dead letter fewer for each key that still has parked commands to apply.
+   * A key that keeps receiving new commands may have parked commands for a long time, so this waits for each key only
+   * once. After that, later pages hold one dead letter fewer for each key that still has parked commands to apply.
    */
   async #waitForLastPage(until: number): Promise<void> {
     const isDue = (key: string): boolean => this.#backlog.keyStateOf(key) === 'due'
@@ -146,25 +139,19 @@ export class Redrives {
   }
 }
 
-/**
- * Selects the dead letters for one page of a redrive, which is one commit of home. `select` is called for the dead
- * letters in order of position.
- */
+/** `select` is called for the dead letters in order of position. */
 class PageSelector {
   reason: string | null = null
   readonly #limits: Limits
   readonly #backlog: Backlog
-  /** The dead letters that were requested for this page of a bulk redrive, by position. */
+  /** The requested dead letters, by position. */
   readonly #listed: ReadonlyMap<number, ListedDeadLetter>
   readonly #selectedByKey = new Map<string, number>()
   readonly #deferredKeys = new Set<string>()
   readonly #deferredPositions = new Set<number>()
   #selected = 0
   #bytes = 0
-  /**
-   * A redrive handles dead letters in pages, with one commit of home per page. This is the position of the first dead
-   * letter that does not fit into the current page.
-   */
+  /** The position of the first dead letter that does not fit into the page. */
   #endPosition = Number.POSITIVE_INFINITY
 
   constructor(limits: Limits, backlog: Backlog, listed: readonly ListedDeadLetter[]) {
@@ -208,9 +195,9 @@ class PageSelector {
     if (state !== 'held' && (state !== 'free' || (this.#selectedByKey.get(key) ?? 0) * 2 >= keyParkedMax))
       return `Commands of the key ${JSON.stringify(key)} are parked. The key's dead letters are not redriven until the parked commands are applied.`
     const waiting = admission.inHome + admission.inQueue
-    // Dead letters are redriven in pages. Each page may use half of the remaining capacity for waiting commands. But if a dead
-    // letter still blocks a key, that key's redriven commands stay parked and never free their capacity. Page after page would
-    // then take half of what is left. To prevent that, count the waiting commands twice for such a key.
+    // A page may use half of the remaining capacity. But the redriven commands of a held key stay parked and never free
+    // their capacity, so page after page would take half of what is left. Counting the waiting commands twice prevents
+    // that.
     const weight = state === 'held' ? 2 : 1
     const isOverHalf =
       (this.#selected + 1) * 2 > waitingCommandsMax - waiting * weight ||

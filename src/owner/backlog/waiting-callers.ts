@@ -14,26 +14,20 @@ import type { AdmissionControl } from '../admission/admission-control.ts'
 import { idReusedError } from '../outcome.ts'
 import { type Reply, Waiter } from './waiter.ts'
 
-/** A reply that has been determined for a caller, and is sent when it is passed to `sendReplies`. */
 export interface PendingReply {
   readonly waiter: OutcomeWaiter
   readonly reply: Reply
 }
 
-/** A caller, and the command that it waits for. */
 export abstract class OutcomeWaiter extends Waiter {
   /** The command that the caller sent. `digest` is null if the caller supplied only the id. */
   abstract readonly entry: Pick<Entry, 'id' | 'digest' | 'input'> | { readonly id: string; readonly digest: null }
 
-  /** Whether the caller counts toward inFlightMax. */
   get isCounted(): boolean {
     return true
   }
 
-  /**
-   * Returns the reply to this caller, given a stored outcome for the same command id. The reply is the outcome itself,
-   * or an error if the id was used with a different input.
-   */
+  /** The reply is the outcome itself, or an error if the id was used with a different input. */
   replyFor(outcome: StoredOutcome): PendingReply {
     const { entry } = this
     if (entry.digest === null || isSameInput(outcome.digest, entry)) return { waiter: this, reply: outcome }
@@ -72,39 +66,33 @@ export class WaitingCallers {
   committing: readonly Pick<OutcomeWaiter, 'entry'>[] = []
   /** The callers whose commands were also sent to a previous owner. */
   readonly resent = new WeakSet<OutcomeWaiter>()
-  /** The outcomes whose batch is not yet visible in every database, by id. */
   readonly #hiddenOutcomes = new Map<string, StoredOutcome>()
 
   constructor(admission: AdmissionControl) {
     this.#admission = admission
   }
 
-  /** The error that this object was closed with, or null while it is open. After closing, callers receive no more outcomes. */
+  /** The error of `close`, or null before it. After closing, callers receive no more outcomes. */
   get closed(): HeadraceError | null {
     return this.#closed
   }
 
-  /** Returns true if the outcome for this id may already be decided, but must not be reported yet. */
   isHidden(id: string): boolean {
     return this.#hiddenOutcomes.has(id) || this.committing.some(({ entry }) => entry.id === id)
   }
 
-  /** Returns the ids whose outcomes must not be reported to callers yet (see `isHidden`), scanning the committing batch only once. */
+  /** Like `isHidden`, but scans the committing batch only once. */
   hiddenAmong(ids: ReadonlySet<string>): Set<string> {
     const hidden = new Set([...ids].filter((id) => this.#hiddenOutcomes.has(id)))
     for (const { entry } of this.committing) if (ids.has(entry.id)) hidden.add(entry.id)
     return hidden
   }
 
-  /** Withholds an outcome from all callers until `reveal` is called. */
   hide(outcome: StoredOutcome): void {
     this.#hiddenOutcomes.set(outcome.id, outcome)
   }
 
-  /**
-   * Sends an outcome that was held back to all callers that wait for its id. Called when the outcome's batch is visible
-   * in every database.
-   */
+  /** Sends a hidden outcome to all callers that wait for its id. Called when its batch is visible in every database. */
   reveal(outcome: StoredOutcome): void {
     // The command id may have expired and been reused, and may have a different outcome by now.
     if (this.#hiddenOutcomes.get(outcome.id) !== outcome) return
@@ -117,19 +105,13 @@ export class WaitingCallers {
     return this.#waitersFor(id).some(({ entry }) => entry.digest !== null)
   }
 
-  /**
-   * Registers a caller that waits for the outcome of a command. The command is matched by its id, and also by its input
-   * if the input is known.
-   */
+  /** The command is matched by its id, and also by its input if the input is known. */
   addWaiter(entry: OutcomeWaiter['entry'], caller: Caller, isCounted = true): void {
     if (isCounted) this.#admission.callers += 1
     this.registerWaiter(isCounted ? new IdWaiter(entry, caller) : new UncountedWaiter(entry, caller))
   }
 
-  /**
-   * Registers a caller that waits for an outcome, under its command's id. Unlike `addWaiter`, it does not add the
-   * caller to the count of waiting callers that admission control uses.
-   */
+  /** Unlike `addWaiter`, this does not count the caller in admission control. */
   registerWaiter(waiter: OutcomeWaiter): void {
     const { id } = waiter.entry
     const waiters = this.#byId.get(id)
@@ -138,7 +120,7 @@ export class WaitingCallers {
     if (this.#closed !== null) this.sendReplies([{ waiter, reply: this.#closed }])
   }
 
-  /** Unregisters a caller without sending a reply. Returns false if the caller was not waiting for this id. */
+  /** Sends no reply. Returns false if the caller was not waiting for this id. */
   removeWaiter(id: string, caller: Caller): boolean {
     const waiter = this.#waitersFor(id).find((each) => each.caller === caller)
     if (waiter === undefined) return false
@@ -148,8 +130,8 @@ export class WaitingCallers {
   }
 
   /**
-   * Refuses the callers that wait for this command id and whose input has this digest (hash). A null `digest` selects
-   * the callers that supplied only the id. Returns false if no caller matched.
+   * Refuses the callers that wait for this id with this digest. A null `digest` selects the callers that supplied only
+   * the id. Returns false if no caller matched.
    */
   refuse(id: string, digest: string | null, error: HeadraceError): boolean {
     const refused = this.#waitersFor(id).filter(({ entry }) => entry.digest === digest)
@@ -167,16 +149,13 @@ export class WaitingCallers {
     return new HeadraceError('outcome-unknown', undefined, { retryAfterMs: 1_000, cause: error })
   }
 
-  /**
-   * Returns the replies for the callers that wait for this outcome's id. Returns no replies while the outcome is
-   * hidden, which lasts until its batch has committed and is visible in every database.
-   */
+  /** Returns no replies while the outcome is hidden. */
   repliesFor(outcome: StoredOutcome): readonly PendingReply[] {
     const waiters = this.#waitersFor(outcome.id)
     return waiters.length === 0 || this.isHidden(outcome.id) ? none : waiters.map((each) => each.replyFor(outcome))
   }
 
-  /** Sends the replies, skipping any caller that has already received a reply. */
+  /** Skips any caller that has already received a reply. */
   sendReplies(replies: readonly PendingReply[]): void {
     for (const { waiter, reply } of replies) {
       if (waiter.caller === null) continue

@@ -56,27 +56,20 @@ export type ApplyContext = BatchContext &
     readonly committed: (result: BatchResult, ms: number) => Promise<void>
   }
 
-/**
- * Where the commands of a batch come from: memory, or the parked commands in home. A batch of parked commands runs
- * although its keys are blocked, because those same commands are what blocks the keys.
- */
+/** A batch of parked commands runs although its keys are blocked, because those same commands are what blocks the keys. */
 export type BatchOrigin = 'memory' | 'parked'
 
-/** The state that all parts of a split batch share. */
+/** All parts of a split batch share this state. */
 interface SharedBatchState {
   readonly context: ApplyContext
   readonly mustWait: (command: Command) => boolean
   /** The keys that an earlier part of the batch has blocked. */
   readonly blocked: Set<string>
-  /**
-   * Commands that must wait for a reason that is not their fault. They are parked, and the attempt does not count
-   * against their retries.
-   */
+  /** These commands wait through no fault of their own, so the attempt does not count against their retries. */
   readonly toPostpone: Set<Command>
   /**
-   * If true, BEGIN and the batch's last writes may be pipelined with other statements. It becomes false once an attempt
-   * of the batch has failed. Later attempts wait for each step, so that an error is reported by the step that caused
-   * it.
+   * If true, BEGIN and the last writes may be pipelined with other statements. After a failed attempt, the batch waits
+   * for each step, so that an error is reported by the step that caused it.
    */
   mayDefer: boolean
   /** If true, the next error of unknown cause may be retried with the whole batch, instead of splitting it. */
@@ -112,8 +105,8 @@ async function applyPart(
   let conflicts = 0
   let catalogConflicts = 0
   while (remaining.length + failed.length > 0) {
-    // While this batch waits for its turn to run (`batchLock`), an operator's request may commit. With a home in SQLite files,
-    // that commit blocks the event loop until the disk is done, so announce the wait for the disk in the heartbeat.
+    // While this batch waits for the lock, an operator's request may commit. With a home in SQLite files, that commit
+    // blocks the event loop until the disk is done.
     if (!context.home.shared) context.heartbeats.waitsForDisk()
     await batchLock.acquire()
     const { ready, keyBlocked, toPostpone } = classifyCommands(remaining, failed, shared)
@@ -179,14 +172,14 @@ async function applyPart(
       } else {
         if (!backedOff) reportRetry(definition.name, ready.length, 'split', cause)
         const half = Math.ceil(remaining.length / 2)
-        // The batch is split in half. Each command that has already failed will be parked or become a dead letter, which may
-        // block its key. So commit each failed command with the half whose range of positions includes it.
+        // Each failed command will be parked or become a dead letter, which may block its key. So commit each failed
+        // command with the half whose range of positions includes it.
         const middle = (remaining[half] as Command).entry.position
         const earlier = failed.filter(({ entry }) => entry.position < middle)
         const later = failed.filter(({ entry }) => entry.position >= middle)
         await applyPart(shared, remaining.slice(0, half), earlier, outage.forFirstHalf())
-        // The first half of the split batch may have blocked the key of a failed command in the second half. In that case,
-        // discard the plan to retry that command or make it a dead letter. The command runs again later.
+        // The first half may have blocked the key of a failed command in the second half. In that case, discard the
+        // command's retry decision. The command runs again later.
         const behind = later.flatMap(({ command }) => (shared.blocked.has(command.entry.key) ? [command] : []))
         remaining = [...remaining.slice(half), ...behind].sort((a, b) => a.entry.position - b.entry.position)
         failed = later.filter(({ entry }) => !shared.blocked.has(entry.key))
@@ -211,9 +204,8 @@ function withoutFailed(commands: readonly Command[], failures: readonly Pick<Fai
 }
 
 /**
- * Divides the commands into three groups. A command is `keyBlocked` if its key is blocked, or if it comes after a
- * failed command that blocks its key. A postponed command and all later commands of its key are `toPostpone`. The
- * remaining commands are `ready`.
+ * A command is `keyBlocked` if its key is blocked, or if it comes after a failed command that blocks its key. A
+ * postponed command and all later commands of its key are `toPostpone`.
  */
 function classifyCommands(
   commands: readonly Command[],

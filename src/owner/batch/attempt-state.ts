@@ -34,13 +34,10 @@ import { Reruns } from '../tables/reruns.ts'
 import type { TableSchemas } from '../tables/schemas.ts'
 import type { ConstraintViolations } from '../failures/constraint-violations.ts'
 
-/**
- * The minimum timeout of the probe that checks whether a database server has stalled, in milliseconds. The server has
- * not stalled if it responds to the probe within this time or within a quarter of the handler's timeout.
- */
+/** A server has not stalled if it responds to a probe within this time, or within a quarter of the handler's timeout. */
 const stallProbeMsMin = 100
 
-/** Thrown when a handler has failed and the failing command is not known. `error` may be any error, including a storage error. */
+/** `error` may be any error, including a storage error. */
 export class HandlerFailed extends Error {
   readonly error: unknown
   constructor(error: unknown) {
@@ -67,7 +64,6 @@ export interface HandlerContext {
   readonly partition?: Partition | undefined
   readonly followUps: BatchFollowUps
   readonly cancelChecker?: CancelChecker | undefined
-  /** The topics that commands may emit events to. */
   readonly topics: ReadonlySet<string>
   readonly heartbeats: Pick<BatchHeartbeat, 'alive'>
   readonly violations: ConstraintViolations
@@ -77,14 +73,10 @@ export interface HandlerContext {
   readonly liveTables: TableKnowledge
 }
 
-/** The results that the handlers of a batch have produced. */
 export interface HandlerResults {
   readonly outcomes: Map<Command, StoredOutcome>
   readonly sent: SentMessages
-  /**
-   * The commands that failed individually without failing the batch. Each entry says whether its command is retried or
-   * gets its final outcome.
-   */
+  /** The commands that failed without failing the batch. */
   readonly failed: RetryDecision[]
   /** The commands that must wait because an earlier command of their key has failed. */
   readonly keyBlocked: Command[]
@@ -103,7 +95,6 @@ export interface AttemptState extends HandlerContext {
   readonly inputs: BatchInputs
   /** True if the batch has only table commands, and their last writes may be sent together with the commit. */
   readonly mayDefer: boolean
-  /** True if an earlier attempt of this batch has failed. */
   readonly isRetry: boolean
   /** Set for a head start (`head-start.ts`). Only speculation may come before this call. */
   readonly awaitTurn: (() => Promise<void>) | undefined
@@ -113,15 +104,12 @@ export interface AttemptState extends HandlerContext {
   readonly reruns: Map<number, Reruns>
   /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */
   readonly waitingKeys: Set<string>
-  /**
-   * The batch's segments (groups of commands that run together) that have not started, in reverse order: the next
-   * segment is the last element.
-   */
+  /** The segments that have not started, in reverse order: the next segment is the last element. */
   remainingSegments: (readonly Command[])[]
   /**
-   * The commands that are deferred until the rest of the batch has run. A command is deferred if it violated a
-   * constraint when it ran out of order, ahead of earlier commands of the batch. All later commands with the same key
-   * are deferred too. The deferred commands then run in their original order, so that no command is deferred twice.
+   * A command is deferred until the rest of the batch has run if it violated a constraint when it ran ahead of earlier
+   * commands. So are all later commands of its key. The deferred commands then run in their original order, so that no
+   * command is deferred twice.
    */
   deferred: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }
@@ -153,8 +141,8 @@ export function segmentOf(attempt: AttemptState, candidates: readonly Command[])
 }
 
 /**
- * Ends the scope of these commands (see `Batch.endScope`). The check of deferred constraints gets its own round trip
- * only after a recent failure or lock conflict, when it matters which command causes an error.
+ * See `Batch.endScope`. The check of deferred constraints gets its own round trip only after a recent failure or lock
+ * conflict, when it matters which command causes an error.
  */
 export function endScope(
   { batch, isRetry, contention, violations }: AttemptState,
@@ -166,7 +154,7 @@ export function endScope(
 export const rerunsOf = ({ reruns, violations }: AttemptState, position: number): Reruns =>
   entryOf(reruns, position, () => new Reruns(violations.refusedTrialsOf(position)))
 
-/** Handles a constraint violation by a command that ran alone. Returns false if the command must be run again immediately. */
+/** For a command that ran alone. Returns false if the command must be run again immediately. */
 export function handleViolation(attempt: AttemptState, command: Command, violation: Violation): boolean {
   const { position, key } = command.entry
   const isEarly = [...attempt.remainingSegments, attempt.deferred?.commands ?? []].some((waiting) =>
@@ -183,9 +171,8 @@ export function handleViolation(attempt: AttemptState, command: Command, violati
 }
 
 /**
- * Returns true if a command must not run now. That is the case if an earlier command of its key has failed and blocks
- * the key, or was deferred, because a command must never overtake an earlier command of its key. It is also the case
- * for a cancelled follow-up. Call it right before the command runs.
+ * Returns true for a cancelled follow-up, and for a command that would overtake a failed or deferred command that holds
+ * up its key. Call it right before the command runs.
  */
 export function skipIfHeldBack(attempt: AttemptState, command: Command): boolean {
   const { waitingKeys, deferred, results } = attempt
@@ -242,8 +229,8 @@ export async function callHandler<T>(
 }
 
 /**
- * Returns the external cause of a handler timeout: the handler was waiting for a row lock, or a database server has
- * stalled. Such a timeout does not count against any command. Returns null in all other cases.
+ * Returns the cause if the handler was waiting for a row lock, or a database server has stalled, and otherwise null.
+ * Such a timeout does not count against any command.
  */
 export async function externalTimeoutCause(
   { batch, contention }: AttemptState,
@@ -262,8 +249,8 @@ export function recordFailure({ results, waitingKeys }: AttemptState, retryDecis
 }
 
 /**
- * Records the outcome, the invalidated cache keys, the events and the follow-ups of a command that its handler has
- * accepted or rejected. Throws 'result-invalid', 'follow-up-rejected', 'cache-key-invalid', or an error of `SentMessages.add`.
+ * Records the outcome, the invalidated cache keys, the events and the follow-ups of a command. Throws 'result-invalid',
+ * 'follow-up-rejected', 'cache-key-invalid', or an error of `SentMessages.add`.
  */
 export function recordDecision(
   { results, limits, liveWrites }: AttemptState,

@@ -29,27 +29,18 @@ import { trackRejections } from './unhandled-rejections.ts'
 import { CommandsFailed, type Failure } from './commands-failed.ts'
 import type { HandlerContext, BatchInputs, HandlerResults } from './attempt-state.ts'
 
-/** The commands and options for one attempt of a batch. */
 export interface BatchPlan {
-  /** The commands to apply, in order. */
   readonly ready: readonly Command[]
   /** The commands to park because their keys are blocked. A command that already has an outcome is not parked. */
   readonly keyBlocked: readonly Command[]
   /**
-   * For each command that has already failed, for example in an earlier attempt of this batch, whether it is to be
-   * retried later. These commands are not applied again in this batch. An entry is discarded if home already knows the
-   * command's id, because the command may have failed before its id was looked up.
+   * The commands that have already failed, for example in an earlier attempt. They are not applied again in this batch.
+   * An entry is discarded if home knows its id, because the command may have failed before its id was looked up.
    */
   readonly failed: readonly RetryDecision[]
-  /**
-   * The commands to postpone. They are parked like commands whose keys are already blocked (`keyBlocked`), but each of
-   * them also blocks its own key for a limited time.
-   */
+  /** These commands are parked like `keyBlocked`, but each of them also blocks its own key for a limited time. */
   readonly toPostpone: readonly Command[]
-  /**
-   * If true, and all commands to apply (`ready`) are table commands, BEGIN is sent with the first reads, and the last
-   * writes are sent with the commit.
-   */
+  /** If true, and `ready` has only table commands, BEGIN is sent with the first reads, and the last writes with the commit. */
   readonly mayDefer?: boolean
   /** Called before the handlers run, if any command that is ready to be applied has no outcome yet. */
   readonly beforeHandlers: () => void
@@ -64,20 +55,15 @@ export interface BatchResult {
   readonly repeated: ReadonlySet<Command>
   /** The commands whose id is used by another command that is waiting in home. They were neither applied nor stored. */
   readonly duplicatesInHome: ReadonlyMap<Command, KnownId>
-  /** The commands that are parked in home until their key is unblocked, each with its stored entry. */
   readonly parked: readonly { readonly command: Command; readonly entry: Entry }[]
   readonly blocked: BatchRecord['blocked']
   readonly dead: BatchRecord['dead']
-  /**
-   * For each failed command, whether it is retried or becomes a dead letter. The blocked keys (`blocked`) and the dead
-   * letters (`dead`) were derived from this list.
-   */
+  /** `blocked` and `dead` were derived from this list. */
   readonly retryDecisions: readonly RetryDecision[]
   /** The keys of the cached query results that must be dropped before the outcomes are sent. */
   readonly invalidated: ReadonlySet<string>
-  /** The number of events that the batch has stored for publishing. */
   readonly events: number
-  /** The changes to the follow-ups that the batch has committed. The caller must call their `committed` method. */
+  /** The caller must call the `committed` method of these changes. */
   readonly followUps: PreparedChanges | null
   readonly committed: Committed
   readonly times: Readonly<HandlerResults['times']> & { readonly commitMs: number }
@@ -97,7 +83,6 @@ export interface BatchContext extends HandlerContext {
   readonly stalls: StallObserver
   /** Adds the read positions of the command log to each commit. Null if the app does not read commands from a log. */
   readonly log: { recordWith(commands: readonly Command[]): LogRecord | null } | null
-  /** The parts of `Backlog` that a batch uses. */
   readonly backlog: { readonly position: number; readonly callers: Pick<WaitingCallers, 'committing'> }
   readonly heartbeats: Pick<BatchHeartbeat, 'alive' | 'waitsForDisk'>
   /** Called before a first attempt of table commands commits, if it parks no command. The next batch may then get a head start. */
@@ -110,8 +95,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
   const { ready, keyBlocked, toPostpone, headStart } = plan
   if (headStart === undefined) context.stalls.enterPhase('begin')
   crashPoint('apply.before-load')
-  // If home is a SQLite file, beginning the batch may first run a WAL checkpoint. That blocks the event loop until the disk has
-  // finished writing.
+  // If home is a SQLite file, beginning the batch may first run a WAL checkpoint, which blocks the event loop.
   if (!home.shared) heartbeats.waitsForDisk()
   const mayDefer = plan.mayDefer === true && ready.length > 0 && ready.every(isBatchedWithTables)
   const batch = await (headStart?.begun ??
@@ -194,8 +178,7 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
     await batch.abort()
     // A head start may fail while its predecessor is still committing.
     if (isCommitting) callers.committing = []
-    // If a handler timed out while its statement was waiting for a row lock, the row lock error appears only after the batch's
-    // abort has cancelled that statement.
+    // If a handler timed out waiting for a row lock, the lock error appears only after the abort has cancelled the statement.
     if (failure === null && isRowLocked(batch.failure)) throw batch.failure
     // A handler may swallow a storage error, or throw an error that only looks like one. Only `batch.failure` shows reliably
     // whether the storage has failed.
@@ -204,11 +187,9 @@ export async function applyBatch(context: BatchContext, plan: BatchPlan): Promis
 }
 
 interface LookupResult {
-  /** The commands to apply. */
   readonly fresh: Command[]
-  /** The failed commands that still need to be retried or to become dead letters, now that their ids have been looked up in home. */
+  /** The failed commands that remain after the lookup of their ids. */
   readonly failed: RetryDecision[]
-  /** The commands to park behind their blocked keys. */
   readonly waiting: Command[]
   /** The commands to park that must also block their keys. */
   readonly delayed: Command[]
@@ -218,10 +199,7 @@ interface LookupResult {
   readonly duplicatesInHome: Map<Command, KnownId>
 }
 
-/**
- * Classifies the commands of a batch by looking up their ids. A command is not applied if its id has an outcome, is
- * waiting in home, or is already used in this batch.
- */
+/** A command is not applied if its id has an outcome, is waiting in home, or is already used in this batch. */
 function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: BatchPlan): LookupResult {
   const found: LookupResult = {
     fresh: [],
@@ -246,8 +224,8 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
     }
   }
   const stillFailed: Command[] = []
-  // The keys whose failed command turned out to be a duplicate: home already knew its id. That failure is discarded, so it does
-  // not block the key. The commands that were held back behind the duplicate must now block the key themselves.
+  // The keys whose failed command turned out to be a duplicate. That failure is discarded, so the commands that were
+  // held back behind it must now block the key themselves.
   const unblocked = new Set<string>()
   for (const retryDecision of failed) {
     classify(retryDecision.command, stillFailed)
@@ -261,13 +239,13 @@ function lookUpIds(batch: Batch, { ready, keyBlocked, toPostpone, failed }: Batc
 }
 
 /**
- * Validates the inputs of commands that were read from home. Home stores each input as it was sent, so the schemas of
- * the running app version must convert it into the value that handlers receive.
+ * Home stores each input as it was sent, so the schemas of the running app version must convert it into the value that
+ * handlers receive.
  */
 async function inputsOf({ limits: { handlerTimeoutMs }, heartbeats }: BatchContext, commands: readonly Command[]): Promise<BatchInputs> {
   const inputs = new Map<Command, ValidatedInput>()
   const failures: Failure[] = []
-  // Validate the commands concurrently, as on their arrival, because all of their schemas may be waiting for the same unavailable database.
+  // Validate concurrently, as on arrival, because all of the schemas may be waiting for the same unavailable database.
   const revalidate = async (command: Command): Promise<void> => {
     const { definition, entry } = command
     command.snapshot = undefined

@@ -6,7 +6,6 @@ export interface Failure {
   readonly error: unknown
 }
 
-/** Thrown when specific commands of the batch cannot be applied. */
 export class CommandsFailed extends Error {
   readonly failures: readonly Failure[]
   constructor(failures: readonly Failure[]) {

@@ -15,14 +15,14 @@ import { newMessage } from '../../components/queue/message.ts'
 import { derivedIdPrefix } from '../outcome.ts'
 import type { EmittedEvent } from '../../app/command.ts'
 
-/** The approximate stored size of an event without its key, its headers and its body, in bytes. */
+/** The approximate stored size of an event without its key, its headers and its body. */
 const overheadBytes = 100
 
 const eventNames = ['topic', 'message', 'key', 'headers']
 
 /**
- * Validates the events of a command and converts them to their stored form. The conversion ends early once their size
- * exceeds `bytesMax`. Throws 'option-unknown', 'topic-unknown', 'message-invalid' or 'message-too-large'.
+ * Ends early once the size of the events exceeds `bytesMax`. Throws 'option-unknown', 'topic-unknown',
+ * 'message-invalid' or 'message-too-large'.
  */
 export function storedEvents(
   entry: Entry,

@@ -1,6 +1,6 @@
 /**
- * Calls the handlers of a batch, one segment (a group of commands of the same kind) at a time. The form of a handler
- * determines how it is called:
+ * Calls the handlers of a batch, one segment (`split-into-segments.ts`) at a time. The form of a handler determines how
+ * it is called:
  *
  *   run with tables        all commands together, against a row cache (owner/tables/apply.ts)
  *   run with databases     one command at a time, each inside a savepoint (run-in-savepoints.ts)
@@ -132,8 +132,7 @@ async function applySegment(attempt: AttemptState, commands: readonly Command[])
     if (violations.hasFailed(first) || mayFailByRejection) await decideInParts(attempt, segment.commands, handlers, null)
     else await decideSegment(attempt, segment, handlers)
   } catch (error) {
-    // This attempt to apply the batch has failed. Make the next attempt use savepoints, so that it finds all failing commands
-    // within one transaction.
+    // Make the next attempt use savepoints, so that it finds all failing commands within one transaction.
     if (violationOf(batch.failure) === null && canUndo(attempt, error)) violations.guard([first], null)
     throw error
   }
@@ -147,10 +146,7 @@ function nextSegment(attempt: AttemptState): readonly Command[] | undefined {
   return attempt.remainingSegments.pop()
 }
 
-/**
- * The reason why a segment (a group of commands from one batch) was rolled back. `culprit` is the command that caused
- * the error, or null if that command is not known.
- */
+/** Why a segment was rolled back. `culprit` is null if the command that caused the error is not known. */
 type SegmentFailure =
   { readonly violation: Violation } | { readonly violation: null; readonly error: unknown; readonly culprit: Command | null }
 
@@ -185,8 +181,7 @@ async function decideInParts(
     if (await decideInParts(attempt, commands.slice(0, index), handlers, null))
       recordFailure(attempt, decideRetry(culprit, error, attempt.limits))
     else await decideInParts(attempt, [culprit], handlers, null)
-    // Apply the remaining commands in halves. Otherwise, after each further failing command, `load` would run again for all
-    // remaining commands.
+    // Without halving, `load` would run again for all remaining commands after each further failing command.
     for (const part of halvesOf(commands.slice(index + 1))) await decideInParts(attempt, part, handlers, null)
     return false
   }
@@ -198,8 +193,8 @@ async function decideInParts(
 }
 
 /**
- * Applies a segment (commands of one kind from a batch) under a savepoint. If it resolves with a `SegmentFailure`, the
- * whole segment has been rolled back. Any other failure is thrown and aborts the batch.
+ * Runs under a savepoint. A `SegmentFailure` means that the whole segment has been rolled back. Any other failure is
+ * thrown, and aborts the batch.
  */
 async function decideOrUndo(attempt: AttemptState, segment: Segment, handlers: LoadDecideSave): Promise<SegmentFailure | null> {
   const { batch } = attempt

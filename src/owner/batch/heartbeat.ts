@@ -7,16 +7,15 @@ import type { BatchObserver } from '../../link/contract.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import type { Command } from '../command.ts'
 
-/** A new heartbeat is sent when the last heartbeat is this old, in milliseconds. */
 const heartbeatEveryMs = 100
 
 export class BatchHeartbeat {
   readonly #watch: BatchObserver | null
-  /** The timeout of the app code that is running, in milliseconds. Null if no app code is running. */
+  /** The timeout of the app code that is running, or null if none is. */
   #timeoutMs: number | null = null
   #lastSentAt = 0
 
-  /** `watch` receives the heartbeats. It is null if the process has no supervisor. */
+  /** `watch` is null if the process has no supervisor. */
   constructor(watch: BatchObserver | null) {
     this.#watch = watch
   }
@@ -40,8 +39,8 @@ export class BatchHeartbeat {
   }
 
   /**
-   * Sends a heartbeat to the process's supervisor, unless one with the same timeout was sent recently. Call it before
-   * each call into the app's code, with the timeout of that call.
+   * Call this before each call into the app's code, with the timeout of that call. Skips the heartbeat if one with the
+   * same timeout was sent recently.
    */
   alive(timeoutMs: number): void {
     if (this.#watch === null) return
@@ -52,7 +51,7 @@ export class BatchHeartbeat {
     this.#watch.heartbeat(timeoutMs)
   }
 
-  /** Announces a wait for the disk. The wait has no time limit, so no heartbeat is expected during it. */
+  /** The wait has no time limit, so no heartbeat is expected during it. */
   waitsForDisk(): void {
     this.#timeoutMs = null
     this.#watch?.commitStarted()

@@ -13,10 +13,7 @@
 import type { Entry } from '../../home/contract.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 
-/**
- * The content of one object in a command's input, in order: either its items, as for an array or a set, or alternating
- * names and values.
- */
+/** Either an object's items, as for an array or a set, or alternating names and values. */
 type Content = readonly unknown[]
 type BorrowedObjects = [object, Content][]
 
@@ -24,17 +21,15 @@ type BorrowedObjects = [object, Content][]
 const originalField = Symbol('as it is')
 
 /**
- * Limits for the snapshot of a command's input. They are needed because a validation schema may add anything to an
- * input. `addedItemsMax` limits the number of items beyond what the input's JSON text could contain, and `depthMax`
- * limits the nesting depth.
+ * A schema may add anything to an input. These limit the items beyond what the JSON text could contain, and the nesting
+ * depth.
  */
 const addedItemsMax = 16_384
 const depthMax = 256
 
 /**
- * The objects in command inputs that contain more than `smallItemsMax` items, including nested items. Each input is
- * recorded in a snapshot before its handler runs. If one of these objects appears again in another command's input, it
- * must be a constant of the app. The snapshot then leaves the object out, because it is too large.
+ * The objects with more than `smallItemsMax` items, including nested items. If one of them appears again in another
+ * command's input, it must be a constant of the app. The snapshot then leaves it out, because it is too large.
  */
 const largeObjects = new WeakSet<object>()
 const smallItemsMax = 512
@@ -51,11 +46,7 @@ export class InputSnapshot {
     this.#capture(validated.caller, 0)
   }
 
-  /**
-   * Returns the command's input as it was when the snapshot was taken. Unchanged objects in the input are reused
-   * instead of copied, and are added to `borrowed` so that later changes to them can be undone (see
-   * `withBorrowedInputs`).
-   */
+  /** Adds the reused objects to `borrowed`, so that later changes to them can be undone (see `withBorrowedInputs`). */
   restore(borrowed?: BorrowedObjects): ValidatedInput {
     const copies = new Map<unknown, object>()
     for (const [object, content] of this.#contents) if (!isUnchanged(object, content)) copies.set(object, emptyLike(object))
@@ -81,9 +72,8 @@ export class InputSnapshot {
   }
 
   /**
-   * Extends `copies` with every object of the command input that contains an already copied object. The input's
-   * snapshot normally lists an object after the object that contains it. An object with two parents may be listed
-   * before one of them, so one reverse pass over the snapshot may not be enough.
+   * Extends `copies` with every object that contains a copied object. The snapshot normally lists an object after its
+   * parent. An object with two parents may be listed before one of them, so one reverse pass may not be enough.
    */
   #copyParents(copies: Map<unknown, object>): void {
     const childrenFirst = [...this.#contents].reverse()
@@ -96,9 +86,8 @@ export class InputSnapshot {
 }
 
 /**
- * Runs `dryRun` with command inputs that are restored from their snapshots. A restored input reuses unchanged objects
- * instead of copying them, and the app's real state may refer to those objects. So the dry run's changes to them are
- * undone afterwards. `dryRun` must be synchronous.
+ * Runs `dryRun`, which must be synchronous, with restored inputs. The app's real state may refer to the objects that
+ * they reuse, so the dry run's changes to those objects are undone afterwards.
  */
 export function withBorrowedInputs<T>(dryRun: (borrow: (snapshot: InputSnapshot) => ValidatedInput) => T): T {
   const borrowed: BorrowedObjects = []
@@ -109,10 +98,7 @@ export function withBorrowedInputs<T>(dryRun: (borrow: (snapshot: InputSnapshot)
   }
 }
 
-/**
- * Returns the content of an object. Returns null if the object is an instance of an unsupported class, or has more than
- * `itemsMax` items.
- */
+/** Returns null if the object is an instance of an unsupported class, or has more than `itemsMax` items. */
 function contentOf(object: object, itemsMax: number): Content | null {
   if (Array.isArray(object)) return object.length > itemsMax ? null : object.slice()
   const kind: unknown = Object.getPrototypeOf(object)
@@ -129,7 +115,7 @@ function contentOf(object: object, itemsMax: number): Content | null {
   const names: (string | symbol)[] = Object.getOwnPropertyNames(object)
   for (const symbol of Object.getOwnPropertySymbols(object)) names.push(symbol)
   if (2 * names.length > itemsMax) {
-    // Even listing the properties of a very large object is slow. So from now on, skip this object when taking snapshots of command inputs.
+    // Even listing the properties of a very large object is slow, so skip this object from now on.
     if (names.length > smallItemsMax) largeObjects.add(object)
     return null
   }
@@ -179,7 +165,7 @@ function fillFields(object: object, content: Content, original: object): void {
   for (let at = 0; at < content.length; at += 2) {
     const [name, value] = [content[at] as string | symbol, content[at + 1]]
     const field = value === originalField ? fields.get(name) : { value, writable: true, enumerable: true, configurable: true }
-    // Define the property instead of assigning it, because it may be named __proto__. A sealed object allows only its value to be set.
+    // An assignment would not do for a property named __proto__. A sealed object allows only its value to be set.
     if (field !== undefined && !Reflect.defineProperty(object, name, field) && value !== originalField) Reflect.set(object, name, value)
   }
 }

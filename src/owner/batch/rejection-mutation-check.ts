@@ -14,7 +14,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { deserialize, serialize } from 'node:v8'
 
-/** Returns a serialized copy of the state, or null if the state cannot be serialized. */
+/** Returns null if the state cannot be serialized. */
 export function snapshotState(state: unknown): Buffer | null {
   try {
     return serialize(state)
@@ -24,11 +24,8 @@ export function snapshotState(state: unknown): Buffer | null {
 }
 
 /**
- * Returns the indexes of the commands for which `decide` modified the app's state although it rejected the command.
- * Returns an empty list if there are none.
- *
- * `decide(state, index)` decides the command at `index` on the given state, and returns true if the command is
- * accepted. `accepted[index]` is the result of the original call for that command.
+ * Returns the indexes of the rejected commands that have changed the state. `decide` returns true if it accepts the
+ * command at `index`, and `accepted` has the results of the original calls.
  */
 export function impureRejections(
   before: Buffer,
@@ -46,8 +43,8 @@ export function impureRejections(
     if (end?.equals(serialize(replayed)) === true) return []
     if (isDeepStrictEqual(replayed, after)) return []
   } catch {
-    // Ignore the error. The deserialized copy of the state has lost its prototypes, so the app's decide() may throw on it. In
-    // that case decide() also throws in `findImpure` below, which then reports no rejected command as having changed the state.
+    // The deserialized copy has lost its prototypes, so the app's decide() may throw on it. It then also throws in
+    // `findImpure`, which reports no command.
   }
   return findImpure(deserialize(before), accepted, decide)
 }

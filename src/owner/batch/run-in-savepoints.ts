@@ -69,10 +69,10 @@ export async function runInSavepoints<T>(attempt: AttemptState, segment: Segment
       closeHandles()
       const { error } = await unwrapped
       const backedOff = contention.recordIfConflict(batch.failure, [command])
-      // The batch's first command found a row locked. No work has been done yet, so restart the batch and let it wait for the row
-      // lock. Otherwise every command would fail to lock the same row.
+      // No work has been done yet, so restart the batch and let it wait for the row lock. Otherwise every command would
+      // fail to lock the same row.
       if (backedOff && index === 0 && results.outcomes.size === 0 && contention.mayWaitForLocks) throw error
-      // The batch cannot continue if the storage itself has failed, or if a handler has timed out and may still be using the transaction.
+      // The batch cannot continue if the storage has failed, or if a timed-out handler may still be using the transaction.
       if (isStorageError(batch.failure)) throw error
       if (HeadraceError.is(error) && error.code === 'handler-timeout')
         throw (await externalTimeoutCause(attempt, error, timeoutMs)) ?? new CommandsFailed([{ command, error }])

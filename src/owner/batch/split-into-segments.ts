@@ -19,10 +19,7 @@ export function isBatchedWithTables({ definition }: Command): boolean {
   return databases === undefined || Object.keys(databases).length === 0
 }
 
-/**
- * Commands are grouped by kind, which is normally the command's name. The empty string is the kind of all batched table
- * commands. It cannot collide with a command name, because names are never empty.
- */
+/** The empty string cannot collide with a command name, because names are never empty. */
 const kindOf = (command: Command): string => (isBatchedWithTables(command) ? '' : command.entry.command)
 
 const routingOf = ({ entry, definition }: Command): string =>
@@ -30,10 +27,6 @@ const routingOf = ({ entry, definition }: Command): string =>
 
 export function segmentsOf(commands: readonly Command[]): Command[][] {
   const segments: Command[][] = []
-  /**
-   * A batch is divided into segments, which are groups of commands of one kind (see `kindOf`). This maps each kind to
-   * the indexes of its segments.
-   */
   const indexesByKind = new Map<string, number[]>()
   const lastOfKey = new Map<string, number>()
   const lastOfRouting = new Map<string, number>()
@@ -60,10 +53,7 @@ export function segmentsOf(commands: readonly Command[]): Command[][] {
   return segments
 }
 
-/**
- * Divides the commands into segments (groups of commands of one kind) in strict order of position. No command overtakes
- * another command, even if their keys differ.
- */
+/** No command overtakes another command here, even if their keys differ. */
 export function segmentsInOrder(commands: readonly Command[]): Command[][] {
   return segmentsBy(
     commands.toSorted((a, b) => a.entry.position - b.entry.position),
@@ -71,7 +61,6 @@ export function segmentsInOrder(commands: readonly Command[]): Command[][] {
   )
 }
 
-/** Divides the commands into segments of consecutive commands for which `kind` returns the same value. */
 export function segmentsBy(commands: readonly Command[], kind: (command: Command) => string): Command[][] {
   const segments: Command[][] = []
   let last: string | null = null

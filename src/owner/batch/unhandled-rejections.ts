@@ -11,10 +11,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { HandlerFailed } from './attempt-state.ts'
 
-/**
- * After an unhandled rejection, this many `trackRejections` calls use an AsyncLocalStorage to trace rejections to the
- * batch that caused them.
- */
 const trackedCallsAfterRejection = 1_000
 
 interface HandlerCall {
@@ -26,10 +22,7 @@ const callStorage = new AsyncLocalStorage<HandlerCall>()
 const activeCalls = new Set<HandlerCall>()
 let callsToTrack = 0
 
-/**
- * Thrown if an unhandled rejection of unknown origin occurred while the handlers were running. No command counts as
- * failed, and the batch must be retried.
- */
+/** The rejection occurred while the handlers were running. No command counts as failed, and the batch must be retried. */
 export class UnattributedRejection extends Error {
   readonly error: unknown
   constructor(error: unknown) {
@@ -39,10 +32,7 @@ export class UnattributedRejection extends Error {
   }
 }
 
-/**
- * Calls the handlers of a batch. Throws `HandlerFailed` if they have caused an unhandled rejection, and
- * `UnattributedRejection` if they may have caused one.
- */
+/** Throws `HandlerFailed` if the handlers have caused an unhandled rejection, and `UnattributedRejection` if they may have. */
 export async function trackRejections<Work>(handlers: () => Promise<Work>): Promise<Work> {
   const call: HandlerCall = { isTracked: callsToTrack > 0, rejection: null }
   if (call.isTracked) callsToTrack -= 1
@@ -61,8 +51,8 @@ export async function trackRejections<Work>(handlers: () => Promise<Work>): Prom
 }
 
 /**
- * Attributes an unhandled rejection to a running batch. The process calls it for every unhandled rejection, in the
- * async context of that rejection. Returns true only if a running batch is certainly the cause.
+ * The process calls this for every unhandled rejection, in the async context of that rejection. Returns true only if a
+ * running batch is certainly the cause.
  */
 export function attributeRejection(error: unknown): boolean {
   if (activeCalls.size === 0) return false

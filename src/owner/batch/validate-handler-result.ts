@@ -5,10 +5,9 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { isThenable } from '../../std/async/thenable.ts'
 import { discardPromise } from '../../std/options/arguments.ts'
 
-/** The maximum number of characters of an invalid handler result that an error message quotes. */
 const quotedResultMax = 200
 
-/** Returns the handler's result if it is a valid acceptance or rejection of the command. Otherwise throws 'decide-invalid'. */
+/** Throws 'decide-invalid'. */
 export function validateDecision(command: string, result: Decision): Decision {
   const valid =
     typeof result === 'object' &&

@@ -27,18 +27,14 @@ import { LogMessageHandler } from './message-handler.ts'
 import { LaneProgress, type LogRecord } from './lane-progress.ts'
 import { PartitionShare, type PartitionStore } from './partition-share.ts'
 
-/** The longest time that startup waits for a log that the app has read before, and the longest time that `close` waits, in milliseconds. */
+/** The longest waits of `close`, and of the startup for a log that the app has read before. */
 const openMsMax = 2_000
 const closeMsMax = 2_000
-/** The initial and the maximum delay between attempts to open the log reader, in milliseconds. */
 const openBaseMs = 100
 const openMaxMs = 2_000
-/**
- * The delay after a failed commit that contained only the log's read positions, and the interval between checks for a
- * problem with the log, in milliseconds.
- */
+/** The delay after a failed commit that had only read positions, and the interval between checks of `problem`. */
 const retryDelayMs = 1_000
-/** The interval at which a partition commits its position after the messages of other partitions, in milliseconds. */
+/** The interval at which a partition commits its position after the messages of other partitions. */
 const flushSkippedMs = 1_000
 
 export interface CommandLogDependencies {
@@ -58,29 +54,25 @@ export class CommandLog {
   readonly #backlog: Backlog
   readonly #lanes: LaneProgress
   readonly #messageHandler: LogMessageHandler
-  /** Closed when the owner stops reading commands from the log. */
   readonly #lifetime = new Lifetime()
   #reader: LogReader | null = null
-  /** The error of the last attempt to open the log reader, or null once the reader is open. */
   #failure: HeadraceError | null = null
   #problemSince: number | null = null
   #isBackingOff = false
   /**
-   * Messages that the log first delivered before this time will not be redelivered any more. The log reader reports
-   * this time as `settledAt`, and it is copied here with a delay. The copy waits until home has committed the read
-   * positions of all entries that had been read when the time was reported.
+   * Messages that were first delivered before this time will not be redelivered. It follows the reader's `settledAt`,
+   * once home has committed the read positions of all entries that had been read when that time was reported.
    */
   #settledAt: number | null = null
   #settling: { readonly at: number; readonly serial: number } | null = null
-  /** The most recent result of `mayExpireOutcomes`: true if the log cannot redeliver any message whose outcome is old enough to expire. */
   #mayExpireOutcomes = false
-  /** The number of entries that have been read from the command log, including entries that have not been processed yet. */
+  /** The number of entries that have been read, including entries that have not been processed yet. */
   #readSerial = 0
 
   /**
-   * Starts reading the log. Errors are normally retried in the background. If `isFirstStart` is true, an operator is
-   * there to see a failed start, so two kinds of error are thrown instead: permanent errors, and any error from a log
-   * that has never been reached. Both have `details.isFirstStart`.
+   * Errors are normally retried in the background. If `isFirstStart` is true, an operator is there to see a failed
+   * start, so two kinds of error are thrown instead: permanent errors, and any error from a log that has never been
+   * reached. Both have `details.isFirstStart`.
    */
   static async open(engine: LogEngine, dependencies: CommandLogDependencies, isFirstStart: boolean): Promise<CommandLog> {
     const { definition, home, partitionStore } = dependencies
@@ -150,7 +142,7 @@ export class CommandLog {
     return !this.#isBackingOff && this.#lanes.needsCommit
   }
 
-  /** Delays the next commit that only stores progress in reading the command log. Called when such a commit has failed. */
+  /** Called when a commit that only stores read positions has failed. Delays the next such commit. */
   backOff(): void {
     this.#isBackingOff = true
     this.#lifetime.after(retryDelayMs, 'idle', () => {
@@ -159,10 +151,7 @@ export class CommandLog {
     })
   }
 
-  /**
-   * Returns the progress in reading the log, to be stored in the commit that gives these commands an outcome or parks
-   * them. Returns null if there is no progress to store.
-   */
+  /** Returns the progress to store in the commit that gives these commands an outcome or parks them, or null if there is none. */
   recordWith(commands: readonly Command[]): LogRecord | null {
     const advance = this.#lanes.advance(new Set(commands.map(({ caller }) => caller)))
     if (advance === null) return null
@@ -176,10 +165,7 @@ export class CommandLog {
     return this.#share?.wrap(progress, this.#settledAt !== null) ?? progress
   }
 
-  /**
-   * Returns true if outcomes may expire. That is the case if the log cannot redeliver any message whose outcome is
-   * older than `retentionMs`.
-   */
+  /** Returns true if the log cannot redeliver any message whose outcome is older than `retentionMs`. */
   mayExpireOutcomes(retentionMs: number): boolean {
     const at = this.#reader?.settledAt ?? null
     if (this.#settling !== null && this.#lanes.firstSerial > this.#settling.serial) {
@@ -196,7 +182,7 @@ export class CommandLog {
     return this.#mayExpireOutcomes
   }
 
-  /** Stops reading from the log. Commands that are already in the backlog are still processed. */
+  /** Commands that are already in the backlog are still processed. */
   stop(): void {
     if (!this.#lifetime.isClosed) this.#lanes.flushSkipped()
     this.#lifetime.end()
@@ -218,7 +204,7 @@ export class CommandLog {
     if (this.needsCommit) this.#backlog.wake()
   }
 
-  /** Makes one attempt to open the log reader, and stores any error in `#failure`. Never rejects. */
+  /** Makes one attempt, and stores any error in `#failure`. Never rejects. */
   async #open(): Promise<void> {
     try {
       const opening = this.#engine.reader({ app: this.#app, partition: this.#partition, positions: this.#lanes.positions })
@@ -244,8 +230,8 @@ export class CommandLog {
       const entries = await reader.read(this.#messageHandler.paused)
       this.#readSerial += entries.length
       const { trouble: problem } = reader
-      // Report a problem immediately only if it is a gap, where the log has deleted messages before they were read. A problem
-      // that may be transient is reported after it has lasted for a while (`owner/health/problem-log.ts`).
+      // Report only a gap immediately, where the log has deleted messages before they were read. A problem that may be
+      // transient is reported after it has lasted for a while (`owner/health/problem-log.ts`).
       if (problem?.code === 'log-gap' && problem !== reportedProblem) this.#publishNotice('error', problem.message, problem)
       reportedProblem = problem
       await this.#messageHandler.take(entries)

@@ -42,8 +42,7 @@ export class LogEventPublisher extends LogPublisher<QueuedEvent> {
 
   protected async openWriter(topic: string): Promise<LogWriter> {
     const engine = this.#topics.get(topic) as LogEngine
-    // Check that this node still owns home before opening the log writer, as well as afterwards. Otherwise an owner that has been
-    // replaced would fence its successor on every attempt.
+    // Check before opening the writer too. Otherwise an owner that has been replaced would fence its successor on every attempt.
     await this.#assertOwnership()
     return engine.writer({
       app: this.#app,
@@ -80,9 +79,8 @@ class EventReceipts implements Receipts<QueuedEvent> {
   }
 
   /**
-   * Returns the events in `events` that the last receipt lists as already published, and removes them from the in-memory
-   * copy of that receipt. The copy is discarded once the receipt's last event has been seen, because that event is always
-   * sent after the receipt's other events.
+   * Returns the events that the last receipt lists, and removes them from `#published`. That copy is discarded once the
+   * receipt's last event has been seen, because that event is always sent after the receipt's other events.
    */
   takePublished(events: readonly QueuedEvent[]): QueuedEvent[] | null {
     const published = this.#published
@@ -101,12 +99,12 @@ class EventReceipts implements Receipts<QueuedEvent> {
   }
 }
 
-/** Serializes a receipt. The event numbers are stored as distances from the number of the last event. */
+/** The event numbers are stored as distances from the number of the last event. */
 function serializeReceipt({ n, id, at }: Receipt['last'], numbers: readonly number[]): string {
   return JSON.stringify({ n, id, at, before: numbers.map((each) => n - each) })
 }
 
-/** Parses a receipt. Returns null if the text is not a valid receipt, because any program may have written to the topic of the receipts. */
+/** Returns null for an invalid receipt, because any program may have written to the topic of the receipts. */
 function parseReceipt(text: string | null): Receipt | null {
   try {
     const { n, id, at, before } = JSON.parse(text ?? '') as Receipt['last'] & { readonly before: readonly number[] }

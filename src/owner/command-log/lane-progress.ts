@@ -17,43 +17,32 @@ import { Deque } from '../../std/collections/deque.ts'
 
 export interface TrackedEntry {
   readonly entry: LogEntry
-  /** The sequence number of this log entry among all entries that this owner has read from the command log. */
+  /** The number of this entry among all entries that this owner has read. */
   readonly serial: number
   isDone: boolean
   deadEvent: SetAsideEvent | null
 }
 
-/** The log progress that one commit of home must store: read positions and dead events. */
 export interface LogRecord<Passed = void> {
   readonly record: Pick<BatchRecord, 'positions' | 'setAside'>
-  /**
-   * Call this once home's commit of these read positions and dead events is on disk. It must be called before the
-   * `LogRecord` for the next commit is requested.
-   */
+  /** Call this once the commit is on disk, and before the `LogRecord` for the next commit is requested. */
   committed(): Passed
 }
 
 export class LaneProgress {
-  /**
-   * The entries that were read from the log and are not yet covered by a committed read position, by lane. A lane
-   * without such entries is removed.
-   */
+  /** The entries that have not been passed. A lane without such entries is removed. */
   readonly #lanes = new Map<string, Deque<TrackedEntry>>()
   /** The last entry of each lane, if that entry was skipped and has not been flushed. */
   readonly #skipped = new Map<string, TrackedEntry>()
   readonly #positions: Map<string, string>
-  /** True if home has never stored the positions up to which the log was read, not even an empty set of positions. */
+  /** True if home has never stored any read positions, not even an empty set. */
   #isNew: boolean
-  /** The number of entries that have been read from the log. */
   serial = 0
   /** The number of dead events that have not been committed yet, and the total size of their messages in bytes. */
   deadEvents = 0
   deadEventBytes = 0
 
-  /**
-   * `storedPositions` is the JSON of the read positions in home. The positions of topics that are no longer read are
-   * preserved, because those topics may be read again later.
-   */
+  /** The stored positions of topics that are no longer read are preserved, because those topics may be read again later. */
   constructor(storedPositions: string | null) {
     this.#positions = new Map(Object.entries(JSON.parse(storedPositions ?? '{}') as Record<string, string>))
     this.#isNew = storedPositions === null
@@ -63,19 +52,13 @@ export class LaneProgress {
     return this.#positions
   }
 
-  /**
-   * True if a commit of home would advance the stored read position past at least one log entry, even if the commit
-   * contained no command.
-   */
+  /** True if a commit would pass at least one entry, even if the commit contained no command. */
   get needsCommit(): boolean {
     for (const lane of this.#lanes.values()) if (lane.peek()?.isDone === true) return true
     return false
   }
 
-  /**
-   * The serial number of the first log entry that is not yet recorded in home as consumed. All earlier entries are
-   * recorded as consumed.
-   */
+  /** The serial number of the first entry that has not been passed. */
   get firstSerial(): number {
     let first = this.serial + 1
     for (const lane of this.#lanes.values()) first = Math.min(first, lane.peek()?.serial ?? first)
@@ -110,17 +93,14 @@ export class LaneProgress {
     }
   }
 
-  /** Marks a log entry as done, so that the read position may move past it. `deadEvent` is set if the entry is not a valid command. */
+  /** `deadEvent` is set if the entry is not a valid command. */
   finish(tracked: TrackedEntry, deadEvent: SetAsideEvent | null): void {
     tracked.isDone = true
     tracked.deadEvent = deadEvent
     if (deadEvent !== null) this.#countDeadEvent(tracked, 1)
   }
 
-  /**
-   * Returns the read positions and dead events to store in a commit that completes the log entries in `finishing`.
-   * Returns null if that commit would not advance any read position past an entry.
-   */
+  /** Returns the record for a commit that completes the entries in `finishing`, or null if that commit would pass no entry. */
   advance(finishing: ReadonlySet<unknown>): LogRecord<LogEntry[]> | null {
     const passed: LogEntry[] = []
     const setAside: SetAsideEvent[] = []

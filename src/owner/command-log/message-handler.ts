@@ -3,8 +3,8 @@
  *
  * - A message of another partition of the app is skipped.
  * - A valid command is added to the backlog when there is capacity.
- * - If validation fails for a transient reason, it is retried for a limited time. Later messages of the same lane (such
- *   as a Kafka partition) wait behind the message.
+ * - If validation fails for a transient reason, it is retried for a limited time. Later messages of the same lane wait
+ *   behind the message.
  * - A refused command is skipped as a duplicate if home already has the same command or its outcome.
  * - Any other message that is not a valid command becomes a dead event, and reading continues.
  *
@@ -31,17 +31,9 @@ import type { LaneProgress, TrackedEntry } from './lane-progress.ts'
 import { commandOf, deadEventOf } from './message.ts'
 import type { PartitionShare } from './partition-share.ts'
 
-/**
- * Messages from the log wait for a retry if their validation has failed. When the total size of these messages exceeds
- * this many bytes, the owner stops reading the lanes that they came from.
- */
 const pauseBytesMin = 1024 ** 2
-/**
- * How often to check whether the backlog has capacity for more commands from the log, in milliseconds. Polling is
- * needed because capacity is not only freed when a command from the log finishes.
- */
+/** Polling is needed because capacity is not only freed when a command from the log finishes. */
 const capacityPollMs = 20
-/** The minimum time between two warnings about messages that are not valid commands, in milliseconds. */
 const warnEveryMs = 1_000
 
 export interface MessageHandlerDependencies {
@@ -54,11 +46,10 @@ export interface MessageHandlerDependencies {
   readonly watch: QueueWatch | undefined
   /** Returns true if the expiry of outcomes is suspended until more of the command log has been read. */
   readonly retainsOutcomes: () => boolean
-  /** Aborts when the owner stops reading commands from the log. */
   readonly stopped: AbortSignal
 }
 
-/** A log entry that is being processed. It also acts as the `Caller` of its command, and so receives the owner's reply. */
+/** An entry also acts as the `Caller` of its command, and so receives the owner's reply. */
 class IncomingEntry implements TrackedEntry, Caller {
   readonly entry: LogEntry
   readonly serial: number
@@ -77,8 +68,7 @@ class IncomingEntry implements TrackedEntry, Caller {
     return this.entry.message as LogMessage
   }
 
-  // `DeferredMessages`, which holds back messages that must wait for a retry, reads these properties. The message's lane serves
-  // as the key by which it keeps messages in order.
+  // `DeferredMessages` reads these properties. The lane serves as the key by which it keeps messages in order.
   get key(): string {
     return this.entry.lane
   }
@@ -98,8 +88,7 @@ class IncomingEntry implements TrackedEntry, Caller {
   }
 
   refused(error: HeadraceError): void {
-    // A retryable error means that the owner is stopping or has failed. The log message stays unfinished, so the read position in
-    // the log does not move past it.
+    // A retryable error means that the owner is stopping or has failed. The entry stays unfinished, so it is not passed.
     if (!error.retryable) this.#onFinished(this, error)
   }
 }
@@ -134,9 +123,9 @@ export class LogMessageHandler {
   }
 
   /**
-   * The log lanes that must not be read for now. A lane is listed if it has messages that wait for another validation
-   * attempt, and all such messages together exceed `pauseBytesMin` bytes. Below that limit reading continues, because
-   * later messages show whether validation fails for all messages or only for one.
+   * The lanes that must not be read for now: those with deferred messages, once all such messages exceed
+   * `pauseBytesMin`. Below that limit reading continues, because later messages show whether validation fails for all
+   * messages or only for one.
    */
   get paused(): ReadonlySet<string> | undefined {
     return this.#heldBack.bytes > pauseBytesMin ? this.#heldBack.keys : undefined
@@ -147,10 +136,7 @@ export class LogMessageHandler {
     return this.#blockedReason ?? (this.#heldBack.bytes > 0 ? this.#heldBackReason : null)
   }
 
-  /**
-   * Processes entries that were read from the log. Resolves when every entry is in the backlog, needs no further work
-   * or is deferred for a later retry. Also resolves when message processing stops.
-   */
+  /** Resolves when every entry is in the backlog, needs no further work or is deferred. Also resolves at a stop. */
   async take(entries: readonly LogEntry[]): Promise<void> {
     const { lanes, share, stopped, definition } = this.#dependencies
     const { memoryBytesMax } = definition.options
@@ -160,8 +146,9 @@ export class LogMessageHandler {
         lanes.skip(entry)
         continue
       }
-      // A log entry without a message only advances the read position, and never waits for capacity. The initial read positions
-      // of a topic must go into one commit, because a partition without a stored position would be mistaken for a new partition.
+      // An entry without a message only advances the read position, and never waits for capacity. The initial read
+      // positions of a topic must go into one commit, because a partition without a stored position would be mistaken
+      // for a new partition.
       const needsCapacity = entry.message !== null
       while (needsCapacity && !stopped.aborted && (!this.#hasCapacity() || this.#heldBack.bytes > memoryBytesMax))
         await this.#waitForCapacity()
@@ -175,10 +162,9 @@ export class LogMessageHandler {
   }
 
   /**
-   * Describes the limit that stops the owner from reading commands from the log even though memory has capacity.
-   * Returns null if no such limit is reached. Commands from other sources are also refused at these limits. Invalid
-   * messages may use only half of the limit on dead events (`deadEventsMax`), which leaves the other half for the app's
-   * events.
+   * Describes the limit that stops the reading although memory has capacity, if one is reached. Commands from other
+   * sources are also refused at these limits. Invalid messages may use only half of `deadEventsMax`, which leaves the
+   * other half for the app's events.
    */
   get #blockedReason(): string | null {
     const { backlog, lanes, retainsOutcomes } = this.#dependencies
@@ -188,8 +174,7 @@ export class LogMessageHandler {
       return `${setAside} messages and events are among the dead events, which is half of deadEventsMax. Redrive or drop some (headrace dlq ls --events).`
     if (admission.deadLetters >= admission.deadLettersMax)
       return `There are ${admission.deadLetters} dead letters, which reaches deadLettersMax. Redrive or drop some (headrace dlq ls).`
-    // Ignore the limit on stored outcomes if outcomes cannot expire until more of the log is read. Otherwise reading the log
-    // would wait forever.
+    // Ignore the limit on outcomes if they cannot expire until more of the log is read. Otherwise the reading would wait forever.
     const refusal = admission.refusal(0, retainsOutcomes() ? Number.POSITIVE_INFINITY : undefined)
     return refusal?.code === 'queue-full' ? refusal.message : null
   }
@@ -208,8 +193,8 @@ export class LogMessageHandler {
   }
 
   /**
-   * Validates a log entry, and either adds its command to the backlog or refuses the command. Returns null if that
-   * completed synchronously, and otherwise a promise. The promise rejects if the entry must be retried.
+   * Adds the entry's command to the backlog, or refuses it. Returns null if that completed synchronously, and otherwise
+   * a promise that rejects if the entry must be retried.
    */
   #admit(incoming: IncomingEntry): Promise<void> | null {
     const { message } = incoming.entry
@@ -236,8 +221,7 @@ export class LogMessageHandler {
       await this.#check(message, command)
       this.#checks.recordSuccess(command.command, message.id)
     } catch {
-      // Ignore the error. This message was validated only to test whether validation works, and its failure says nothing about
-      // the other messages.
+      // This message only tests whether validation works, and its failure says nothing about the other messages.
     }
   }
 
@@ -275,16 +259,12 @@ export class LogMessageHandler {
     }
     this.#checks.remove(id)
     if (command === null) return this.#finish(incoming, reason)
-    // Do not wait for home to look up the command's id. Later messages proceed in the meantime, so that many invalid messages can
-    // share one lookup.
+    // Later messages proceed during the lookup, so that many invalid messages can share one lookup.
     detach(this.#setAsideUnlessRepeat(incoming, command, reason))
     return null
   }
 
-  /**
-   * Turns a log message whose command was refused into a dead event, unless home already has the same command. While
-   * home is being checked, the message counts as an in-flight command. Never rejects.
-   */
+  /** The message counts as an in-flight command while home is being checked. Never rejects. */
   async #setAsideUnlessRepeat(incoming: IncomingEntry, command: CommandMessage, reason: HeadraceError): Promise<void> {
     this.#inFlight += 1
     this.#inFlightBytes += incoming.body.length

@@ -17,8 +17,8 @@ const storedCharactersMax = 8_192
 const source = { name: 'The body' }
 
 /**
- * Converts a log message into a command. The body is parsed like the body of an HTTP request. Throws 'message-invalid',
- * 'body-not-json', 'body-too-deep' or 'body-forbidden-key'.
+ * The body is parsed like the body of an HTTP request. Throws 'message-invalid', 'body-not-json', 'body-too-deep' or
+ * 'body-forbidden-key'.
  */
 export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
   const { body, undecodable } = message
@@ -30,8 +30,8 @@ export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'j
 }
 
 /**
- * Converts an invalid log message into a dead event, which a redrive publishes to its topic again. A body that is not
- * text, or is too large for an input, is not stored and remains only in the log.
+ * A redrive publishes the dead event to its topic again. A body that is not text, or is too large for an input, is not
+ * stored and remains only in the log.
  */
 export function deadEventOf(message: LogMessage, reason: HeadraceError, { inputBytesMax }: Pick<Limits, 'inputBytesMax'>): SetAsideEvent {
   const { topic, id, place, key, headers, body } = message

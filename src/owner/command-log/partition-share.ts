@@ -41,7 +41,6 @@ export class PartitionShare {
     return this.#store.log?.isCatchingUp === true
   }
 
-  /** Returns true if this partition must handle the message of an entry. */
   includes(message: LogMessage, { lane, position }: LogEntry): boolean {
     const value = routingValueOfMessage(message, this.#commands)
     const { index, count } = this.#partition

@@ -14,7 +14,6 @@ export class AckProgress {
     return this.#begun.length
   }
 
-  /** The number of messages that are done but come after an unfinished message. */
   get doneOutOfOrder(): number {
     return this.#done.size
   }
@@ -24,12 +23,12 @@ export class AckProgress {
     return this.#ackPosition
   }
 
-  /** Records that the processing of a message has started. Must be called in order of position. */
+  /** Must be called in order of position. */
   begin(position: number): void {
     this.#begun.push(position)
   }
 
-  /** Marks a message as done. Returns true if this has advanced `ackPosition`, the position up to which all messages are done. */
+  /** Returns true if this has advanced `ackPosition`. */
   finish(position: number): boolean {
     this.#done.add(position)
     const before = this.#ackPosition

@@ -48,10 +48,7 @@ export class BulkPublishQueue {
     return line
   }
 
-  /**
-   * Publishes the waiting lines of bulk requests to the command queue while there is capacity, and refuses lines that
-   * have waited too long.
-   */
+  /** Publishes the waiting lines while there is capacity, and refuses lines that have waited too long. */
   drain(): void {
     this.#bulkQueue.drain(
       ({ message }) => this.#admission.refusal(message.input.length),

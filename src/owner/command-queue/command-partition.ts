@@ -14,6 +14,9 @@
  *   retained until no earlier message can be redelivered. See `settledSince`.
  *
  * Two concurrent lease holders do no harm, because home and the databases refuse the older owner.
+ *
+ * The partition is *settled* once it has delivered all messages that the queue accepted before the current lease began.
+ * These include the messages that an earlier holder took but did not acknowledge.
  */
 import { publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
@@ -37,79 +40,57 @@ export interface CommandPartitionContext {
   readonly ttlMs: number
   readonly retryBaseMs: number
   readonly retryMaxMs: number
-  /** Returns how many more commands currently fit in memory. */
   readonly freeCapacity: () => number
-  /**
-   * Returns true if this node may lease the partition. Returns false while another node may own home, so that the other
-   * node can get the lease.
-   */
+  /** Returns false while another node may own home, so that the other node can get the lease. */
   readonly mayLease: () => boolean
   /**
-   * Adds a message to the backlog, or refuses it because it is not a valid command. Returns a promise only if the work
-   * is asynchronous. Rejects if the message cannot be validated at the moment. The message is then retried before any
-   * later message with the same key.
+   * Adds a message to the backlog, or refuses it. Returns a promise only if the work is asynchronous. Rejects if the
+   * message cannot be validated at the moment. The message is then retried before any later message with the same key.
    */
   readonly admit: (message: QueueMessage, delivery: Delivery) => Promise<unknown> | null
   /** Tests whether a message could be admitted, without admitting it. Never rejects. */
   readonly probe: (message: QueueMessage) => Promise<void>
   readonly onLeasedElsewhere: (partition: number) => void
-  /** Returns the most recent partition depth that the queue engine reported. */
   readonly lastDepth: () => DepthSample
 }
 
-/** A measurement of how many messages were waiting in a partition. */
 export interface DepthSample {
-  /** The time when the partition's queue depth was requested from the engine, on the monotonic clock. */
+  /** On the monotonic clock. */
   readonly requestedAt: number
   /** The number of unacknowledged messages. */
   readonly depth: number
 }
 
-/** A handle for reporting the result of one delivered message. */
 export interface Delivery {
   /** Aborts when this consumer can no longer process the message. The message will be redelivered. */
   readonly signal: AbortSignal
-  /**
-   * Returns true if the partition's consumer will soon stop fetching messages because of this message. That happens
-   * when too many later messages are done but cannot be acknowledged before this one.
-   */
+  /** Returns true if the partition will soon stop taking messages, because too many done messages wait behind this one. */
   readonly blocksPartition: () => boolean
   /**
-   * Marks the message as done. If `refusal` is omitted, call this only after the commit that finishes or parks the
-   * command is on disk. If `refusal` is given, it says why the message is not a valid command, and the message becomes
-   * a dead letter.
+   * Marks the message as done. Without `refusal`, call this only after the commit that finishes or parks the command is
+   * on disk. With `refusal`, the message becomes a dead letter.
    */
   end(refusal?: HeadraceError): void
   /** Leaves the message unacknowledged in the queue, to be redelivered after the next start. */
   leave(): void
 }
 
-/** How long one `take` call waits for messages from the queue before the call is repeated, in milliseconds. */
 const takeWaitMs = 5_000
-/**
- * How long one fetch waits for new messages, in milliseconds, during the period in which the queue may still redeliver
- * the messages of an earlier lease. It replaces `takeWaitMs` during that period.
- */
+/** Replaces `takeWaitMs` until the partition is settled. */
 const settlingWaitMs = 100
-/** The maximum number of messages and bytes in one `take` call. */
 const takeMessagesMax = 512
 const takeBytesMax = 1024 ** 2
-/** The partition stops taking messages while the messages that wait for a validation retry exceed this size, in bytes. */
+/** The partition stops taking messages while the messages that wait for a validation retry exceed this size. */
 const deferredBytesMax = 4 * 1024 ** 2
-/** The maximum number of messages in the range from a partition's oldest unfinished message to its newest delivered message. */
+/** Limits the range from the oldest unfinished message to the newest delivered message. */
 const unfinishedMax = 10_000
-/**
- * The maximum number of finished messages that may wait behind a message whose validation is being retried. Beyond this
- * limit, the validation is no longer retried.
- */
+/** A validation is no longer retried once more finished messages than this wait behind its message. */
 const doneOutOfOrderMax = unfinishedMax / 2
-/** How long `close` waits for delivered commands to be acknowledged, in milliseconds. The batch loop has already stopped by then. */
+/** How long `close` waits for delivered commands to be acknowledged. The batch loop has already stopped by then. */
 const drainMsMax = 1_000
-/** The interval between checks for free capacity while memory is full, in milliseconds. */
 const capacityPollMs = 5
-/** The interval at which `close` checks whether all deliveries have finished, in milliseconds. */
 const drainPollMs = 5
-/** The interval between attempts to acquire a lease that another process holds, in milliseconds. */
+/** The interval between attempts to acquire a lease that another process holds. */
 const leaseRetryMs = 500
 
 interface LeaseSession {
@@ -117,9 +98,8 @@ interface LeaseSession {
   readonly progress: AckProgress
   readonly lifetime: Lifetime
   readonly deferred: DeferredMessages<QueueMessage>
-  /** The time when the lease was acquired, on the monotonic clock. */
+  /** On the monotonic clock. */
   readonly startedAt: number
-  /** The number of admitted messages that have not finished yet. */
   openDeliveries: number
   delivered: number
   /**
@@ -127,7 +107,7 @@ interface LeaseSession {
    * has reported a depth.
    */
   initialDepth: number | null
-  /** The time since which fetching from the partition (`take`) has returned no messages. Null if the last fetch returned a message. */
+  /** Null if the last `take` returned a message. */
   emptySince: number | null
   acknowledged: number
   readonly acknowledgements: Coalescer
@@ -137,7 +117,7 @@ interface LeaseSession {
 
 export class CommandPartition {
   readonly #context: CommandPartitionContext
-  /** Signals, by ending, that the owner has stopped fetching messages from this partition of the command queue. */
+  /** Ends when the partition stops taking messages. */
   readonly #lifetime = new Lifetime()
   /** This lifetime ends when `close` stops waiting for the delivered messages to finish. */
   readonly #draining = new Lifetime()
@@ -150,46 +130,37 @@ export class CommandPartition {
     this.#running = this.#run()
   }
 
-  /** The number of delivered messages that cannot be acknowledged yet. */
   get unfinished(): number {
     return this.#session?.progress.span ?? 0
   }
 
   /**
-   * Returns true if the queue partition may contain a command with this id that is in one of two situations:
-   *
-   * - The command was accepted before this owner acquired its current lease on the partition.
-   * - The command's validation is being retried.
+   * Returns true if the partition may contain this id from before the current lease, or in a message whose validation
+   * is being retried.
    */
   mayContain(id: string): boolean {
     return this.#session === null || !this.#settled || this.#session.deferred.has(id)
   }
 
   /**
-   * Returns a time on the monotonic clock such that all commands that finished before that time are acknowledged.
-   * Returns null while messages of an earlier lease may still be redelivered.
+   * Returns a time on the monotonic clock such that all commands that finished earlier are acknowledged. Returns null
+   * until the partition is settled.
    */
   settledSince(now: number): number | null {
-    // A message that waits for a validation retry may be a duplicate of a command that finished long ago, so old outcomes must
-    // not expire yet.
+    // A deferred message may be a duplicate of a command that finished long ago, so old outcomes must not expire yet.
     if (this.#session === null || !this.#settled || this.#session.deferred.bytes > 0) return null
     return this.#session.doneSince ?? now
   }
 
-  /**
-   * Releases the lease, which returns the unfinished messages to the queue. The lease is requested again as soon as
-   * `mayLease` returns true.
-   */
+  /** The unfinished messages return to the queue. The lease is requested again as soon as `mayLease` returns true. */
   releaseLease(): void {
     this.#session?.lifetime.end()
   }
 
-  /** Stops taking new messages. */
   stop(): void {
     this.#lifetime.end()
   }
 
-  /** Acknowledges the finished messages and releases the lease. */
   async close(): Promise<void> {
     this.stop()
     await withTimeout(this.#running, drainMsMax)
@@ -271,9 +242,8 @@ export class CommandPartition {
       const free =
         session.deferred.bytes > deferredBytesMax ? 0 : Math.min(freeCapacity(), takeMessagesMax, unfinishedMax - session.progress.span)
       if (free <= 0) {
-        // Check whether the queue has delivered all messages that predate the current lease on the partition. This check normally
-        // follows a fetch, but while home is full there may be no fetch for hours. Waiting `settlingWaitMs` after the last fetch
-        // gives the engine time to count the messages that it was sending.
+        // This check normally follows a `take`, but while home is full there may be none for hours. Waiting
+        // `settlingWaitMs` after the last one gives the engine time to count the messages that it was sending.
         if (performance.now() - takenAt >= settlingWaitMs) this.#updateSettled(session, 0)
         await pause(capacityPollMs, ended)
         continue
@@ -302,10 +272,8 @@ export class CommandPartition {
   }
 
   /**
-   * Marks the partition as caught up (`#settled`) once all messages that the queue accepted before this lease began
-   * have been delivered. These include the messages that an earlier lease holder fetched but did not acknowledge.
-   * Either condition is sufficient:
-   * - A fetch (`take`) returned no messages, and the engine has since reported that no other messages are waiting.
+   * Either condition shows that the partition is settled:
+   * - A `take` returned no messages, and the engine has since reported that no other messages are waiting.
    * - The number of delivered messages exceeds the number that were waiting at the start of the lease, plus the number
    *   that may have been in flight.
    */
@@ -320,10 +288,6 @@ export class CommandPartition {
     this.#settled = quiet || (session.initialDepth !== null && session.delivered > session.initialDepth + unfinishedMax)
   }
 
-  /**
-   * Passes a message from the command queue on for admission (`CommandPartitionContext.admit`), together with a new
-   * `Delivery` through which the message is later marked as done or refused.
-   */
   #admit(session: LeaseSession, message: QueueMessage): Promise<unknown> | null {
     let ended = false
     session.openDeliveries += 1
@@ -349,7 +313,7 @@ export class CommandPartition {
     })
   }
 
-  /** Moves a message to the dead letters. Retries until the dead letter is durable or the lease has ended. */
+  /** Retries until the dead letter is durable or the lease has ended. */
   async #deadLetter(session: LeaseSession, message: QueueMessage, refusal: HeadraceError): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
     for (let failures = 0; !session.lifetime.isClosed;) {
@@ -370,7 +334,7 @@ export class CommandPartition {
     if (session.progress.finish(position)) session.acknowledgements.trigger()
   }
 
-  /** Acknowledges the finished messages. Retries until the queue has received the acknowledgement or the lease has ended. */
+  /** Retries until the queue has received the acknowledgement or the lease has ended. */
   async #acknowledge(session: LeaseSession): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#context
     for (let failures = 0; session.acknowledged < session.progress.ackPosition && !session.lifetime.isClosed;) {
@@ -390,10 +354,7 @@ export class CommandPartition {
     }
   }
 
-  /**
-   * Waits until every message that was admitted to the backlog has finished or has been left in the queue, or until the
-   * partition's lease has ended.
-   */
+  /** Waits until every admitted message has finished or has been left in the queue, or until the lease has ended. */
   async #waitUntilDrained(session: LeaseSession): Promise<void> {
     const isOver = (): boolean => session.lifetime.isClosed || this.#draining.isClosed
     while ((session.openDeliveries > 0 || session.acknowledgements.isBusy) && !isOver()) await pause(drainPollMs, session.lifetime.signal)

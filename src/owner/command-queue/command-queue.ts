@@ -37,15 +37,12 @@ import { OwnershipCheck } from './ownership-check.ts'
 import { InFlightCommands } from './in-flight-commands.ts'
 import type { QueueWatch } from './poison-messages.ts'
 
-/**
- * The minimum interval between polls of the queue depth, in milliseconds. The interval is also at least
- * `depthPauseFactor` times the duration of the last poll.
- */
+/** The interval is at least this long, and at least `depthPauseFactor` times the duration of the last poll. */
 const depthPollMs = 500
 const depthPauseFactor = 10
 /** The errors that can only occur before a message is sent to the queue. */
 const notSentCodes: readonly ErrorCode[] = ['overloaded', 'queue-full', 'queue-closed', 'message-too-large']
-/** The longest time that `close` waits for the queue, in milliseconds. The next owner can take over home only afterwards. */
+/** The next owner can take over home only after `close` has returned. */
 const closeMsMax = 2_000
 
 export interface CommandQueueDependencies {
@@ -67,30 +64,21 @@ export class CommandQueue {
   readonly #partitions: CommandPartition[]
   readonly #keylessRouter: KeylessCommandRouter
   readonly #inFlight: InFlightCommands
-  /** Checks that this node still owns home. Null if no other node can become the owner. */
+  /** Null if no other node can become the owner. */
   readonly #ownershipCheck: OwnershipCheck | null
-  /** This `Lifetime` object is closed when the owner stops consuming from the command queue. */
   readonly #lifetime = new Lifetime()
-  /** True once the warning has been logged that another process holds partitions of the command topic. */
   #hasWarnedOfForeignLease = false
   readonly #unavailability = new SustainedFailure()
-  /**
-   * The reason why the current or the last query for the command queue's depth has no result. Null if the last query
-   * succeeded and none is in flight.
-   */
+  /** Why the current or the last poll of the depth has no result. Null if the last poll succeeded and none is in flight. */
   #pollFailure: string | null = null
-  /** The kind of storage fault that made the last query for the command queue's depth fail, or null. */
   #pollFault: StorageFault | null = null
   #polledAt = Number.NEGATIVE_INFINITY
   /** The number of messages in each partition at the last successful poll. */
   #depths: readonly number[] = []
-  /**
-   * The time at which the oldest waiting message was published. Null if no message is waiting, or if the engine does
-   * not report this time.
-   */
+  /** Null if no message is waiting, or if the engine does not report this time. */
   oldestPublishedAt: number | null = null
 
-  /** Declares the command topic and starts consuming from it. Throws the engine's error if the engine refuses the declaration. */
+  /** Declares the topic and starts consuming. Throws the engine's error if the engine refuses the declaration. */
   static async open(engine: QueueEngine, dependencies: CommandQueueDependencies): Promise<CommandQueue> {
     const { definition } = dependencies
     const topic = await engine.declare({
@@ -158,10 +146,7 @@ export class CommandQueue {
     this.#lifetime.every(pollMs, 'idle', () => this.#pollFailure !== null && this.#unavailability.record(this.#pollFailure))
   }
 
-  /**
-   * The current problem of the queue: it has not responded for a long time, or it does not accept commands. Null if
-   * there is no problem.
-   */
+  /** Null unless the queue has not responded for a long time, or does not accept commands. */
   get problem(): PublishHealth['problem'] {
     const { reason } = this.#unavailability
     return reason === null ? this.#publishHealth.problem : { reason, kind: this.#pollFault ?? 'away' }
@@ -174,8 +159,7 @@ export class CommandQueue {
   add(checked: ValidatedCommand, message: CommandMessage, caller: Caller): Taken {
     const { id, key, digest } = checked
     const isBlocked = this.#backlog.isBlocked(key)
-    // A resent command, which a previous owner may have received, is not refused because of a blocked key. The same rule applies
-    // to an app without a command queue.
+    // As in an app without a command queue, a resent command is not refused because of a blocked key.
     const keyRefusal = isBlocked && !message.again ? this.#backlog.keyRefusal(key, this.#inFlight.expectedParkedCount(key)) : null
     const refusal = keyRefusal ?? this.#backlog.admission.refusal(message.input.length)
     if (refusal !== null) throw refusal
@@ -202,8 +186,7 @@ export class CommandQueue {
       (error: unknown) => {
         const headraceError = HeadraceError.is(error) ? error : new HeadraceError('internal', undefined, { cause: error })
         const wasSent = !notSentCodes.includes(headraceError.code)
-        // The queue may have delivered the command despite the publish error. In that case, the caller may already have received
-        // the command's outcome.
+        // The queue may have delivered the command despite the error, and the caller may already have received the outcome.
         if (this.#backlog.callers.removeWaiter(id, caller))
           caller.refused(wasSent ? unconfirmedError(message, headraceError) : headraceError)
         // Even if this copy was not sent, an earlier copy of the same command may be in the queue.
@@ -233,10 +216,7 @@ export class CommandQueue {
     return this.#inFlight.isStored(id, digest)
   }
 
-  /**
-   * Returns true if outcomes may expire. That is the case if the queue cannot redeliver any message whose outcome is
-   * older than `retentionMs`.
-   */
+  /** Returns true if the queue cannot redeliver any message whose outcome is older than `retentionMs`. */
   mayExpireOutcomes(retentionMs: number): boolean {
     const now = performance.now()
     return this.#partitions.every((partition) => {
@@ -245,7 +225,7 @@ export class CommandQueue {
     })
   }
 
-  /** Stops consuming from the queue. Commands that have already been delivered are still processed. */
+  /** Commands that have already been delivered are still processed. */
   stop(): void {
     this.#lifetime.end()
     this.#keylessRouter.stop()
@@ -263,21 +243,18 @@ export class CommandQueue {
 
   async #close(): Promise<void> {
     await Promise.all([this.#keylessRouter.close(), ...this.#partitions.map((partition) => partition.close())])
-    // Close the producer and the handler of delivered messages (the intake) last. They may still be forwarding a message from one
-    // partition to another.
+    // Close these last, because they may still be forwarding a message from one partition to another.
     await Promise.all([this.#producer.close(), this.#messageHandler.close()])
   }
 
   async #pollLoop(): Promise<void> {
     const startedAt = performance.now()
     await this.#pollDepth()
-    // After a failed poll, use the short fixed interval. The duration of a failed poll says nothing about the cost of polling,
-    // and the end of the outage should be detected soon.
+    // The duration of a failed poll says nothing about the cost of polling, and the end of the outage should be detected soon.
     const pauseMs = this.#pollFailure !== null ? pollMs : Math.max(depthPollMs, (performance.now() - startedAt) * depthPauseFactor)
     this.#lifetime.after(pauseMs, 'idle', () => this.#pollLoop())
   }
 
-  /** Polls the number of messages in the queue, which admission control needs. */
   async #pollDepth(): Promise<void> {
     const requestedAt = performance.now()
     const onDepths = this.#inFlight.beginDepthPoll()
@@ -296,7 +273,7 @@ export class CommandQueue {
       this.#depths = counts.map(({ depth: own }) => own)
       onDepths((partition) => this.#depths[partition])
     } catch (error) {
-      // Keep the partition depths (numbers of queued messages) from the last successful poll.
+      // Keep the depths from the last successful poll.
       this.#pollFault = storageFaultOf(error)
       this.#pollFailure = `The command queue is unavailable: ${errorMessage(error)}`
     }

@@ -15,12 +15,9 @@ interface DeferrableMessage {
 export interface DeferredMessagesContext<Message> {
   readonly retryBaseMs: number
   readonly retryMaxMs: number
-  /** Admits a message from the command queue for processing by the owner. Rejects if the message cannot be admitted yet. */
+  /** Rejects if the message cannot be admitted yet. */
   readonly admit: (message: Message) => Promise<void>
-  /**
-   * Validates a message that is held back behind a failing message, without passing it on for processing. This shows
-   * whether both messages fail in the same way.
-   */
+  /** Validates a message behind a failing message, without admitting it. This shows whether both fail in the same way. */
   readonly probe: (message: Message) => Promise<void>
   /** Returns the id under which `has` finds a message. If omitted, messages are not indexed by id. */
   readonly idOf?: (message: Message) => string
@@ -29,9 +26,8 @@ export interface DeferredMessagesContext<Message> {
 export class DeferredMessages<Message extends DeferrableMessage> {
   readonly #context: DeferredMessagesContext<Message>
   readonly #byKey = new Map<string, Deque<Message>>()
-  /** For each id, the number of messages that are held back because they cannot be admitted yet. */
   readonly #countById = new Map<string, number>()
-  /** The approximate size of all messages that are held back because they cannot be admitted yet, in bytes. */
+  /** The approximate size of all deferred messages. */
   bytes = 0
 
   constructor(context: DeferredMessagesContext<Message>) {
@@ -46,17 +42,14 @@ export class DeferredMessages<Message extends DeferrableMessage> {
     return this.#countById.has(id)
   }
 
-  /** Defers a message if an earlier message of its key is deferred. Returns false if the key has no deferred message. */
+  /** Returns false if the key has no deferred message. */
   appendIfKeyDeferred(message: Message): boolean {
     const queue = this.#byKey.size === 0 ? undefined : this.#byKey.get(message.key)
     if (queue !== undefined) this.#push(queue, message)
     return queue !== undefined
   }
 
-  /**
-   * Defers a message that could not be admitted. Retries the message, and then admits the later messages of its key,
-   * until all are admitted or the signal aborts.
-   */
+  /** Retries the message, and then admits the later messages of its key, until all are admitted or the signal aborts. */
   async defer(first: Message, signal: AbortSignal): Promise<void> {
     const { retryBaseMs, retryMaxMs, admit, probe } = this.#context
     const queue = new Deque<Message>()
@@ -105,5 +98,4 @@ export function newestOfSameCommand<Message extends DeferrableMessage>(messages:
   return undefined
 }
 
-/** Estimates the memory that a message needs: its body plus a fixed overhead. */
 const bytesOf = ({ body }: DeferrableMessage): number => body.length + 500

@@ -9,13 +9,13 @@
 import type { Home, QueuedEvent } from '../../home/contract.ts'
 import type { Feed, FeedPage, RefusedItem } from '../../components/queue/outbox/feed-contract.ts'
 
-/** The maximum number of events in one read, and the approximate maximum length of their bodies in total, in characters. */
+/** The limits of one read. The second is approximate, and counts the characters of the bodies. */
 const defaultReadMax = 500
 const readCharactersMax = 4 * 1024 ** 2
-/** The maximum number of events that one topic buffers in memory, and the maximum length of their bodies in total, in characters. */
+/** The limits of one topic's buffer. The second counts the characters of the bodies. */
 const bufferEventsMax = 1_000
 const bufferCharactersMax = 4 * 1024 ** 2
-/** The maximum number of events that one call to home skips when it scans past the events of topics whose in-memory buffers are full. */
+/** The maximum number of events that the shared scan skips in one call to home. */
 const skipMax = 10_000
 
 export type EventHome = Pick<Home, 'events' | 'skipEvents' | 'deleteEvents' | 'markEvents' | 'isOwned'>
@@ -23,13 +23,12 @@ export type EventHome = Pick<Home, 'events' | 'skipEvents' | 'deleteEvents' | 'm
 /** Receives the change in the number of waiting events and the change in the number of dead events. A change may be negative. */
 export type EventCountListener = (waiting: number, setAside: number) => void
 
-/** The first waiting events of a topic, buffered in memory. */
 interface TopicBuffer {
   events: QueuedEvent[]
   characters: number
   /**
-   * Set when the topic's in-memory buffer overflows: the events after this event number must be read from home again.
-   * Null if the buffer has all of the topic's events that have been read so far.
+   * Set when the buffer overflows: the events after this number must be read from home again. Null if the buffer has
+   * all of the topic's events that have been read so far.
    */
   rereadAfter: number | null
 }
@@ -39,12 +38,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   readonly #declared: ReadonlySet<string>
   readonly #onCountChange: EventCountListener
   readonly #buffers = new Map<string, TopicBuffer>()
-  /**
-   * The events that were redriven since the last page of events was read. Their topics' in-memory buffers must still be
-   * rewound, so that these events are read from home again.
-   */
+  /** The events that were redriven since the last page was read. Their buffers must still be rewound. */
   readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
-  /** The number of the last event that was read from home. */
   #lastRead = 0
   readonly #readLimit: number
   #readMax: number
@@ -52,8 +47,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   #hasBacklog = false
 
   /**
-   * If `fullPages` is true, one read from home is large enough to fill a page (the events that are published together).
-   * `fullPages` is set when events go to a log, where each page costs a transaction.
+   * With `fullPages`, one read from home can fill a page. It is set when events go to a log, where each page costs a
+   * transaction.
    */
   constructor(home: EventHome, declared: ReadonlySet<string>, onCountChange: EventCountListener, fullPages = false) {
     this.#readLimit = fullPages ? bufferEventsMax : defaultReadMax
@@ -87,10 +82,7 @@ export class EventFeed implements Feed<QueuedEvent> {
     this.#onCountChange(-refused.length, refused.length)
   }
 
-  /**
-   * Turns dead events back into waiting events, at their original positions. Returns how many of the given events were
-   * still dead events.
-   */
+  /** The events keep their original positions. Returns how many of them were still dead events. */
   async redrive(events: readonly QueuedEvent[]): Promise<number> {
     try {
       const count = await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
@@ -102,7 +94,7 @@ export class EventFeed implements Feed<QueuedEvent> {
     }
   }
 
-  /** Reads the events that have not been read yet into the topic buffers. Returns false if there are none. */
+  /** Returns false if there are no unread events. */
   async #readNew(): Promise<boolean> {
     if (this.#hasBacklog && (await this.#skipBacklog())) return true
     const limit = this.#readMax
@@ -122,8 +114,8 @@ export class EventFeed implements Feed<QueuedEvent> {
   }
 
   /**
-   * Advances the read position past events in home whose topic has a full in-memory buffer, because those events are
-   * read again later anyway. Returns true if there may be more events to skip.
+   * Skips the events whose topic has a full buffer, which are read again later anyway. Returns true if there may be
+   * more to skip.
    */
   async #skipBacklog(): Promise<boolean> {
     const topics = [...this.#buffers].flatMap(([topic, { rereadAfter }]) => (rereadAfter === null ? [] : [topic]))
@@ -136,14 +128,14 @@ export class EventFeed implements Feed<QueuedEvent> {
   async #catchUp(topic: string, buffer: TopicBuffer, rereadAfter: number): Promise<void> {
     const events = await this.#readAfter(rereadAfter)
     buffer.rereadAfter = null
-    // Buffer only events up to `#lastRead`, the newest event that has been read before. `#readNew` buffers the later events.
+    // `#readNew` buffers the events after `#lastRead`.
     for (const event of events)
       if (event.topic === topic && event.n <= this.#lastRead && buffer.rereadAfter === null) bufferEvent(buffer, event)
     const last = events.at(-1)?.n ?? this.#lastRead
     if (last < this.#lastRead) buffer.rereadAfter ??= last
   }
 
-  /** Reads the events after event number `n`. Reduces the size of later reads if the events are large. */
+  /** Reduces the size of later reads if the events are large. */
   async #readAfter(n: number): Promise<QueuedEvent[]> {
     const events = await this.#home.events(this.#readMax, n)
     const characters = charactersOf(events)
@@ -152,10 +144,7 @@ export class EventFeed implements Feed<QueuedEvent> {
     return events
   }
 
-  /**
-   * Empties a topic's in-memory event buffer, so that the topic's events are read from home again. Reading restarts at
-   * event `n`, or at the first buffered event if that event is earlier.
-   */
+  /** Empties the buffer. Reading restarts at event `n`, or at the first buffered event if that event is earlier. */
   #rewind(buffer: TopicBuffer, n: number): void {
     if (n > this.#lastRead) return
     buffer.rereadAfter = Math.min(n - 1, (buffer.events[0]?.n ?? n) - 1, buffer.rereadAfter ?? n)
@@ -163,7 +152,6 @@ export class EventFeed implements Feed<QueuedEvent> {
     buffer.characters = 0
   }
 
-  /** Removes events that are no longer waiting from their topic buffers. */
   #removeFromBuffers(events: readonly QueuedEvent[]): void {
     const numbers = new Set(events.map(({ n }) => n))
     for (const topic of new Set(events.map((event) => event.topic))) {
@@ -183,7 +171,7 @@ export class EventFeed implements Feed<QueuedEvent> {
   }
 }
 
-/** Appends a waiting event to the buffer of its topic. If the buffer is full, records that reading must resume at this event. */
+/** If the buffer is full, records that reading must resume at this event. */
 function bufferEvent(buffer: TopicBuffer, event: QueuedEvent): void {
   if (event.refusal !== undefined) return
   if (hasCapacity(buffer, 1)) {
@@ -192,10 +180,7 @@ function bufferEvent(buffer: TopicBuffer, event: QueuedEvent): void {
   } else buffer.rereadAfter = event.n - 1
 }
 
-/**
- * Returns true if a topic's buffer is below its limits divided by `divisor`. For example, a divisor of 2 tests whether
- * the buffer is less than half full.
- */
+/** Returns true if the buffer is below its limits divided by `divisor`. */
 const hasCapacity = ({ events, characters }: TopicBuffer, divisor: number): boolean =>
   events.length < bufferEventsMax / divisor && characters < bufferCharactersMax / divisor
 

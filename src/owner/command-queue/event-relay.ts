@@ -20,25 +20,22 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import { LogEventPublisher } from '../command-log/event-publisher.ts'
 import { type EventCountListener, EventFeed, type EventHome } from './event-feed.ts'
 
-/** The longest time that startup waits for the event topics to be declared, in milliseconds. Commands are applied only after this wait. */
+/** The longest time that startup waits for the topics to be declared. Commands are applied only after this wait. */
 const declareMsMax = 2_000
-/** The longest time that `close` waits for a home that does not respond, in milliseconds. */
+/** The longest time that `close` waits for a home that does not respond. */
 const closeMsMax = 500
 
 export interface EventRelayOptions {
   readonly app: string
   readonly partition?: number | undefined
   /**
-   * The engine and the topics to publish to. Null if the app emits no events. The relay still runs then, because an
-   * earlier version of the app may have left events in home.
+   * Null if the app emits no events. The relay still runs then, because an earlier version of the app may have left
+   * events in home.
    */
   readonly target: { readonly engine: QueueEngine | LogEngine; readonly topics: EventOptions['topics'] } | null
-  /** The log that the app reads commands from. When an invalid message from this log is redriven, it is published to the log again. */
+  /** The log that the app reads commands from. A redriven invalid message is published to this log again. */
   readonly source?: LogEngine | null
-  /**
-   * True if a permanent engine error should fail the start. It is set when no other node runs the app, so that an
-   * operator sees the failure.
-   */
+  /** Set when no other node runs the app. A permanent engine error then fails the start, so that an operator sees it. */
   readonly failFast: boolean
 }
 
@@ -46,11 +43,9 @@ export class EventRelay {
   readonly #app: string
   readonly #home: EventHome
   readonly #lifetime = new Lifetime(() => new HeadraceError('queue-closed'))
-  /** The function that declares each topic, by topic name. */
   readonly #declare = new Map<string, () => Promise<QueueTopic>>()
   /** The topic declarations that were begun at startup. Each stays here until the relay opens its topic. */
   readonly #declaring = new Map<string, Promise<QueueTopic>>()
-  /** The topics that have been declared successfully, by name. */
   readonly #topics = new Map<string, QueueTopic>()
   readonly #depthPoller = new DepthPoller()
   readonly #logPublisher: LogEventPublisher
@@ -148,18 +143,17 @@ export class EventRelay {
     return this.#relay.blockedTopics
   }
 
-  /** Notifies the relay that new events have been committed. */
   wake(): void {
     this.#relay.wake()
   }
 
-  /** Queues a dead event for publishing again. Returns false if there is no dead event at this position. */
+  /** Returns false if there is no dead event at this position. */
   async redrive(position: number): Promise<boolean> {
     const [event] = await this.#home.events(1, position - 1)
     return event?.n === position && (await this.#feed.redrive([event]).finally(() => this.wake())) > 0
   }
 
-  /** Stops publishing. Events that have not been deleted from home are published after the next start, with the same ids. */
+  /** Events that have not been deleted from home are published after the next start, with the same ids. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       await withTimeout(this.#relay.close(), closeMsMax)
@@ -176,7 +170,7 @@ export class EventRelay {
     return counts
   }
 
-  /** Opens a topic for the relay. `close` does not wait for calls to this topic, because its queue may be unavailable. */
+  /** `close` does not wait for calls to this topic, because its queue may be unavailable. */
   async #open(name: string): Promise<OpenTopic> {
     const declaring = this.#declaring.get(name) ?? this.#declare.get(name)?.() ?? Promise.reject(undeclaredTopicError(name))
     this.#declaring.delete(name)

@@ -17,7 +17,6 @@ import { hash53 } from '../../std/hash.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 import type { WaitingCallers } from '../backlog/waiting-callers.ts'
 
-/** The maximum number of ids in one query to home. */
 const lookupIdsMax = 500
 
 export interface InFlightCommandsContext {
@@ -25,27 +24,19 @@ export interface InFlightCommandsContext {
   readonly callers: WaitingCallers
   readonly retryBaseMs: number
   readonly retryMaxMs: number
-  /** Aborts when home must no longer be queried. */
   readonly stopped: AbortSignal
 }
 
 export class InFlightCommands {
   readonly #context: InFlightCommandsContext
-  /**
-   * Maps the hash of each in-flight id to the fingerprint of the latest input that was sent with that id. An entry
-   * needs only a few bytes.
-   */
+  /** By the hash of an id: the fingerprint of the latest input that was sent with that id. An entry needs only a few bytes. */
   readonly #fingerprints = new Map<number, number>()
-  /**
-   * The in-flight commands whose publication the queue did not confirm, by id hash. Each entry has the command's
-   * partition, and the number of messages that the queue had confirmed in that partition when the entry was added.
-   */
+  /** By the hash of an id. `confirmed` is the count of the command's partition when the entry was added. */
   readonly #unconfirmed = new Map<number, { readonly partition: number; readonly confirmed: number }>()
-  /** How many messages the queue has confirmed, by partition. */
   readonly #confirmed: number[] = []
   /**
-   * For the commands that were published to the command queue while their key was blocked: the first map gives each
-   * command's key by the hash of its id, and the second counts these commands per key.
+   * For the commands that were published while their key was blocked: the first map gives each command's key by the
+   * hash of its id, and the second counts these commands per key.
    */
   readonly #blockedKeys = new Map<number, string>()
   readonly #countByKey = new Map<string, number>()
@@ -60,19 +51,13 @@ export class InFlightCommands {
     return this.#fingerprints.has(hash53(id))
   }
 
-  /**
-   * Returns true if the command queue is known to have stored this command. Returns false while the command's caller is
-   * still waiting, because the queue may not have confirmed the command yet.
-   */
+  /** Returns false while the command's caller is still waiting, because the queue may not have confirmed the command yet. */
   isStored(id: string, digest: string): boolean {
     const hash = hash53(id)
     return this.#fingerprints.get(hash) === fingerprintOf(digest) && !this.#unconfirmed.has(hash) && !this.#context.callers.has(id)
   }
 
-  /**
-   * Records that a command is being published to the queue, or has been delivered by it. Returns false if the command
-   * was already in flight.
-   */
+  /** Called when a command is published or delivered. Returns false if the command was already in flight. */
   begin(id: string, digest: string): boolean {
     const hash = hash53(id)
     const { size } = this.#fingerprints
@@ -81,12 +66,12 @@ export class InFlightCommands {
     return this.#fingerprints.size > size
   }
 
-  /** Stops tracking a command. Called when home has stored the command or its outcome, or when the command never reached the queue. */
+  /** Called when home has stored the command or its outcome, or when the command never reached the queue. */
   end(id: string): void {
     this.#remove(hash53(id))
   }
 
-  /** Records that an in-flight command will be parked under this key, unless the key is unblocked before the command is delivered. */
+  /** The command will be parked under this key, unless the key is unblocked before the command is delivered. */
   expectParked(id: string, key: string): void {
     const hash = hash53(id)
     if (this.#blockedKeys.has(hash)) return
@@ -94,7 +79,6 @@ export class InFlightCommands {
     this.#countByKey.set(key, this.expectedParkedCount(key) + 1)
   }
 
-  /** Returns the number of in-flight commands that are expected to be parked under this key (see `expectParked`). */
   expectedParkedCount(key: string): number {
     return this.#countByKey.get(key) ?? 0
   }
@@ -109,18 +93,12 @@ export class InFlightCommands {
     else this.#countByKey.set(key, left)
   }
 
-  /**
-   * Records that the queue has confirmed a message of this partition. No message that was sent to the partition earlier
-   * can still be in transit.
-   */
+  /** After a confirmation, no message that was sent to the partition earlier can still be in transit. */
   markConfirmed(partition: number): void {
     this.#confirmed[partition] = this.#confirmedOf(partition) + 1
   }
 
-  /**
-   * Records that the queue did not confirm a command. The command may still be in transit until the queue confirms a
-   * later message of the same partition.
-   */
+  /** The command may still be in transit until the queue confirms a later message of the same partition. */
   markUnconfirmed(id: string, partition: number): void {
     this.#unconfirmed.set(hash53(id), { partition, confirmed: this.#confirmedOf(partition) })
   }
@@ -130,8 +108,8 @@ export class InFlightCommands {
   }
 
   /**
-   * Stops tracking the commands whose publication the queue never confirmed, if their partition turns out to be empty.
-   * Call it before polling the queue depth, and call the returned function with the result of the poll.
+   * Forgets the unconfirmed commands whose partition turns out to be empty. Call it before polling the queue depth, and
+   * call the returned function with the result of the poll.
    */
   beginDepthPoll(): (depthOf: (partition: number) => number | undefined) => void {
     const arrived = [...this.#unconfirmed].filter(([, { partition, confirmed }]) => this.#confirmedOf(partition) > confirmed)
@@ -140,29 +118,22 @@ export class InFlightCommands {
     }
   }
 
-  /**
-   * Records that the queue reported a published command as a duplicate. If the command already has an outcome, the
-   * outcome is sent to the callers that wait for it.
-   */
+  /** If the command already has an outcome, the outcome is sent to the callers that wait for it. */
   markDuplicate(id: string): void {
     this.#duplicateIds.add(id)
     this.#lookups.trigger()
   }
 
-  /**
-   * Looks up the duplicate ids in home, and retries until all lookups have succeeded. Home may be unavailable for
-   * longer than its own retries last.
-   */
+  /** Retries until all lookups have succeeded, because home may be unavailable for longer than its own retries last. */
   async #lookUpDuplicates(): Promise<void> {
     const { home, callers, retryBaseMs, retryMaxMs, stopped } = this.#context
     for (let failures = 0; this.#duplicateIds.size > 0 && !stopped.aborted;) {
       const ids = [...this.#duplicateIds].slice(0, lookupIdsMax)
-      // Remove the ids from the set of pending lookups before querying home, not afterwards. If the queue reports an id as a
-      // duplicate again during the query, the id then stays in the set and gets another lookup.
+      // Remove the ids before the query, so that an id that is reported again during the query gets another lookup.
       for (const id of ids) this.#duplicateIds.delete(id)
       try {
-        // Look for the id among home's waiting commands first and among its outcomes second, because a command moves in that
-        // direction. A command that is in neither place stays in flight until the queue has delivered it and home has stored it.
+        // Check the waiting commands first and the outcomes second, because a command moves in that direction. A
+        // command that is in neither place stays in flight until the queue has delivered it and home has stored it.
         const waiting = await home.waitingAmong(ids)
         const outcomes = await home.outcomes(ids)
         for (const id of ids) {

@@ -22,10 +22,7 @@ export interface KeylessCommandRouterContext
 }
 
 const takeOptions = { messagesMax: 512, bytesMax: 1024 ** 2, waitMs: 5_000 }
-/**
- * How long a failing validation may block later messages, in milliseconds. After this time, the affected messages are
- * returned to the queue and retried later.
- */
+/** How long a failing validation may block later messages. The affected messages are then returned to the queue. */
 const holdMsMax = 5_000
 
 export class KeylessCommandRouter {
@@ -43,7 +40,6 @@ export class KeylessCommandRouter {
     this.#running = this.#run()
   }
 
-  /** Stops taking new messages. */
   stop(): void {
     this.#lifetime.end()
   }
@@ -68,7 +64,6 @@ export class KeylessCommandRouter {
 
   async #takeFrom(lease: QueueLease, onMessages: () => void): Promise<void> {
     const leaseLifetime = new Lifetime()
-    /** Tracks the messages that are being forwarded to their partitions. */
     const taking = new Lifetime()
     const onLost = (): void => leaseLifetime.end()
     leaseLifetime.onClose(() => taking.end())
@@ -111,15 +106,13 @@ export class KeylessCommandRouter {
     }
   }
   /**
-   * Tries to admit a message from the command queue, and retries on failure. Returns false if messages with this
-   * command name have been failing for too long. The caller then returns the message to the queue, so that it does not
-   * block later messages.
+   * Retries on failure. Returns false if messages with this command name have been failing for too long. The caller
+   * then returns the message to the queue, so that it does not block later messages.
    */
   async #tryAdmit(message: QueueMessage, delivery: Delivery, sameCommand: QueueMessage | undefined): Promise<boolean> {
     const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
     const type = message.headers['type']
-    // Forget the validation failures of this command name if the last one is old. A message that failed validation is redelivered
-    // within this time, so a continuing outage would have caused a newer failure.
+    // A message that failed validation is redelivered within this time, so a continuing outage would have caused a newer failure.
     if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
     for (let failures = 0; !delivery.signal.aborted; failures++) {
       try {
@@ -142,8 +135,7 @@ export class KeylessCommandRouter {
 function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage, signal: AbortSignal, ended: () => void): Delivery {
   return {
     signal,
-    // In the shared partition (for messages without a key), each message is acknowledged individually, so no message blocks the
-    // acknowledgement of others.
+    // The shared partition acknowledges each message individually, so no message blocks the others.
     blocksPartition: () => false,
     end(refusal) {
       if (refusal === undefined) {

@@ -29,17 +29,11 @@ import type { Delivery } from './command-partition.ts'
 import type { InFlightCommands } from './in-flight-commands.ts'
 import { messageHashOf, type QueueWatch } from './poison-messages.ts'
 
-/** How long a message may wait for capacity in the partition of its key, in milliseconds. After this time it is published again. */
+/** How long a message may wait for capacity in the partition of its key, before it is published again. */
 const forwardMsMax = 3_600_000
-/**
- * The maximum number of messages that are being forwarded at the same time, each to the partition of its command's key.
- * Beyond this limit, a message must finish forwarding before the next delivered message is handled.
- */
+/** Beyond this many messages, a message must finish forwarding before the next message is handled. */
 const forwardingMax = 2_000
-/**
- * The limit on the total size of invalid messages whose ids are being looked up in home, in bytes. Beyond this limit,
- * each lookup must finish before the next message is handled.
- */
+/** Beyond this total size of invalid messages in lookups, each lookup must finish before the next message is handled. */
 const lookupBytesMax = 4 * 1024 ** 2
 
 export interface MessageHandlerDependencies {
@@ -49,7 +43,6 @@ export interface MessageHandlerDependencies {
   readonly inFlight: InFlightCommands
   readonly lookups: IdLookups
   readonly watch: QueueWatch | undefined
-  /** Closed when the owner stops taking messages from the queue. */
   readonly lifetime: Pick<Lifetime, 'isClosed'>
 }
 
@@ -63,10 +56,7 @@ export class QueueMessageHandler {
   readonly #lifetime: MessageHandlerDependencies['lifetime']
   readonly #validate: MessageValidator
   readonly #validationFailures = new ValidationFailures()
-  /**
-   * Moves each message that was published without a message key to the partition that its command's key maps to. If
-   * that partition is full, the messages wait in order.
-   */
+  /** If the target partition is full, the forwarded messages wait in order. */
   readonly #forwarder: TopicProducer
   #forwarding = 0
   #lookupBytes = 0
@@ -92,7 +82,7 @@ export class QueueMessageHandler {
     return this.#forwarder.close()
   }
 
-  /** Validates a message, and adds it to the backlog, forwards it or refuses it. Implements `CommandPartitionContext.admit`. */
+  /** Implements `CommandPartitionContext.admit`. */
   admit(message: QueueMessage, delivery: Delivery): Promise<unknown> | null {
     let command: CommandMessage | null = null
     let checked: ValidatedCommand | Promise<ValidatedCommand>
@@ -111,18 +101,14 @@ export class QueueMessageHandler {
     return this.#deliver(message, parsed, checked, delivery)
   }
 
-  /**
-   * Tests whether validation works, by validating a queue message without admitting its command. If the message is
-   * valid, records a successful validation for the command's name. Implements `CommandPartitionContext.probe`.
-   */
+  /** Implements `CommandPartitionContext.probe`. A valid message counts as a successful validation for its command's name. */
   async probe(message: QueueMessage): Promise<void> {
     try {
       const command = parseCommand(message, this.#definition.options)
       await this.#validate(message, command)
       this.#validationFailures.recordSuccess(command.command, message.id)
     } catch {
-      // This message was validated only to test whether validation works. Its failure proves nothing about the other messages, so
-      // it is not recorded.
+      // A failed probe proves nothing about the other messages, so it is not recorded.
     }
   }
 
@@ -171,8 +157,7 @@ export class QueueMessageHandler {
   }
 
   /**
-   * Handles a message whose validation has failed. Rejects as long as the failure may be transient, so that the message
-   * is retried.
+   * Rejects as long as the failure may be transient, so that the message is retried.
    *
    * Once the failure counts as permanent, a command that Headrace has already accepted is passed to home, which can
    * store it whatever the problem is. The command then fails there, or waits for a node that defines it. A message from
@@ -193,8 +178,7 @@ export class QueueMessageHandler {
     this.#validationFailures.remove(message.id)
     const accepted = acceptedCommandOf(message, command)
     if (accepted === null) {
-      // Check in the background whether home has an earlier copy of this refused command. Later messages proceed in the meantime,
-      // so many invalid messages can share one lookup.
+      // Later messages proceed during the lookup, so that many invalid messages can share one lookup.
       const deadLettering = this.#deadLetterUnlessResend(message, command, refusal, delivery)
       return this.#lookupBytes < lookupBytesMax ? detach(deadLettering) : deadLettering
     }
@@ -221,10 +205,7 @@ export class QueueMessageHandler {
     publish('headrace:notice', () => ({ app: this.#definition.name, level: 'warn', message: text, details: { id, code } }))
   }
 
-  /**
-   * Moves a message that was published without a queue key to the partition of its command's key. The original message
-   * is acknowledged once the copy is stored.
-   */
+  /** The original message is acknowledged once the copy is stored. */
   async #forward(message: QueueMessage, checked: ValidatedCommand, partition: number, delivery: Delivery): Promise<void> {
     const { retryBaseMs, retryMaxMs } = this.#definition.options
     const { id, headers, body, publishedAt } = message

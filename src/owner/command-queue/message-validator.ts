@@ -28,10 +28,7 @@ export const permanentErrorCodes: readonly ErrorCode[] = [
   'handler-died',
 ]
 
-/**
- * Like `validateCommand` in owner/admission/validate.ts, but also throws 'handler-died' if validating the message
- * crashed an earlier process.
- */
+/** Like `validateCommand`, but also throws 'handler-died' if validating the message crashed an earlier process. */
 export type MessageValidator = (message: Pick<QueueMessage, 'id'>, command: CommandMessage) => ValidatedCommand | Promise<ValidatedCommand>
 
 /** `wasValidated` returns true if this process has already validated the command with the given id. */
@@ -41,8 +38,7 @@ export function createMessageValidator(
   wasValidated: (id: string) => boolean,
 ): MessageValidator {
   return (message, command) => {
-    // Monitoring a validation for hangs costs two heartbeats to the supervisor. Skip the monitoring for a command that arrived
-    // over HTTP and has already passed its schema.
+    // Monitoring costs two heartbeats, so skip it for a command that arrived over HTTP and has already passed its schema.
     if (watch === undefined || wasValidated(scopedId(command.command, command.tenant, command.id)))
       return validateCommand(commands, options, command)
     const name = messageHashOf(message.id)

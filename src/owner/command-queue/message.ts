@@ -31,7 +31,6 @@ import { errorMessage } from '../../std/errors/thrown-values.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
 import { scopedId } from '../outcome.ts'
 
-/** The consumer group that applies commands. */
 export const commandGroup = 'apply'
 
 export function messageOf({ key, id, digest }: ValidatedCommand, message: CommandMessage, topic: Partitioning): NewMessage {
@@ -69,10 +68,7 @@ export function acceptedCommandOf(
 
 const messageIdOf = (id: string, digest: string): string => digestOf(`${id}\n${digest}`)
 
-/**
- * Parses a message into a command, without validating it against the schema. Throws 'message-invalid', 'body-not-json'
- * or 'body-too-deep' if the message cannot be a command.
- */
+/** Does not run the schema. Throws 'message-invalid', 'body-not-json' or 'body-too-deep'. */
 export function parseCommand(message: QueueMessage, { jsonDepthMax }: Pick<Limits, 'jsonDepthMax'>): CommandMessage {
   const { body, malformed } = message
   if (malformed !== null) throw new HeadraceError('message-invalid', malformed)
@@ -84,10 +80,7 @@ export function parseCommand(message: QueueMessage, { jsonDepthMax }: Pick<Limit
   })
 }
 
-/**
- * Builds a command from the headers of a message. Throws 'message-invalid' if the headers are invalid. `input` is
- * called after that check, and may also throw.
- */
+/** Throws 'message-invalid' if the headers are invalid. `input` is called after that check, and may also throw. */
 export function commandFromHeaders({ id: messageId, headers }: Pick<QueueMessage, 'id' | 'headers'>, input: () => string): CommandMessage {
   const { type, tenant = 'default', id = messageId, caller = '' } = headers
   if (type === undefined) throw new HeadraceError('message-invalid', "The header 'type' must be the name of a command.")
@@ -107,7 +100,6 @@ export function commandFromHeaders({ id: messageId, headers }: Pick<QueueMessage
   }
 }
 
-/** Returns the scoped id (command name, tenant and id) that the headers of a message specify. */
 export function scopedIdOfMessage(message: Pick<QueueMessage, 'id' | 'headers'>): string {
   const { type = '', tenant = 'default', id = message.id } = message.headers
   return scopedId(type, tenant, id)

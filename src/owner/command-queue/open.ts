@@ -14,7 +14,7 @@ export interface Queues {
   close(): Promise<void>
 }
 
-/** Closes the connections to an app's queues and logs. They cannot be reopened afterwards. */
+/** The engines cannot be reopened afterwards. */
 export async function closeEngines({ queue, log = null, events, eventLog = null, partition }: Definition): Promise<void> {
   // Partitions in one process share the engines, so their node closes them.
   if (partition !== undefined) return

@@ -20,13 +20,10 @@ import { Coalescer } from '../../std/async/coalescer.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import type { CommandPartition } from './command-partition.ts'
 
-/** The interval between polls, in milliseconds, and the number of polls without a response after which home counts as unresponsive. */
 const pollMs = 250
+/** Home counts as unresponsive after this many polls without a response. */
 const missedMax = 8
-/**
- * The timeout of the query that asks home whether this node is still the owner, in milliseconds. This query is sent in
- * addition to the heartbeats.
- */
+/** The timeout of the query for the owner that is sent in addition to the heartbeats. */
 const readMsMax = 1_000
 
 export class OwnershipCheck {
@@ -36,11 +33,10 @@ export class OwnershipCheck {
   readonly #partitions: () => readonly Pick<CommandPartition, 'releaseLease'>[]
   /** The number of poll intervals since home last responded. Elapsed time is not used, because this process may have been paused. */
   #missedPolls = 0
-  /** Home's commit counter (`home.batch`) at the previous poll interval. */
   #lastBatch: number | undefined
   readonly #confirmations = new Coalescer(() => this.#confirm())
 
-  /** `checkOwnership` checks whether another node has taken over (see `OwnerDependencies`). `lifetime` is closed when this owner stops. */
+  /** See `OwnerDependencies` for `checkOwnership`. `lifetime` is closed when this owner stops. */
   constructor(
     home: Pick<Home, 'isOwned' | 'batch'>,
     checkOwnership: () => Promise<void>,
@@ -61,13 +57,12 @@ export class OwnershipCheck {
   }
 
   #tick(): void {
-    // A committed batch also proves that home is responsive. The periodic ownership check may get no response merely because the
-    // batches are using the only available database session.
+    // A committed batch also proves that home is responsive. The check may get no response merely because the batches
+    // are using the only available database session.
     if (this.#home.batch !== this.#lastBatch) this.#missedPolls = 0
     this.#lastBatch = this.#home.batch
     this.#missedPolls += 1
-    // While home is unresponsive, release the partition leases on every tick, because a lease request may have been in flight
-    // during the previous tick.
+    // Release the leases on every tick, because a lease request may have been in flight during the previous tick.
     if (this.isHomeUnresponsive) for (const partition of this.#partitions()) partition.releaseLease()
   }
 

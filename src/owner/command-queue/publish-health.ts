@@ -28,7 +28,7 @@ export class PublishHealth {
     this.target = { name: topic.name, partitions: topic.partitions, append: (messages) => this.#append(messages) }
   }
 
-  /** The reason why the queue accepts no writes. Null while the queue accepts commands, and during a brief stall. */
+  /** Null while the queue accepts commands, and during a brief stall. */
   get problem(): { readonly reason: string; readonly kind: StorageFault } | null {
     const failure = this.#failure
     if (failure === null || (failure.kind !== 'full' && this.#probe.reason === null)) return null

@@ -6,28 +6,20 @@
  * while other messages pass, the message is at fault. That failure counts as a failed attempt of the command, and the
  * usual retry limit applies.
  */
-/**
- * How long all commands with the same name may fail validation without a single success, in milliseconds. After this
- * time, the queued messages that fail validation are no longer retried.
- */
+/** If all commands of one name have failed validation for this long, their failing messages are no longer retried. */
 const failingMsMax = 60_000
 
 interface CommandValidations {
   /** The number of commands with this name that have passed validation since the first such command failed it. */
   passed: number
-  /**
-   * The time since which every command with this name has failed validation, on the monotonic clock. Null if the last
-   * validation succeeded.
-   */
+  /** On the monotonic clock. Null if the last validation succeeded. */
   failingSince: number | null
-  /** The time of the most recent failure. */
   failedAt: number
 }
 
 export class ValidationFailures {
-  /** The validation history of each command name. Contains only names that have had a validation failure. */
+  /** Contains only names that have had a validation failure. */
   readonly #byCommand = new Map<string, CommandValidations>()
-  /** The messages that are failing validation, keyed by message id. */
   readonly #byMessage = new Map<string, { readonly attempts: number; readonly passed: number }>()
 
   get hasFailures(): boolean {
@@ -44,14 +36,14 @@ export class ValidationFailures {
   }
 
   /**
-   * Records a failed validation. Returns how often the message has failed validation while other messages passed,
-   * including this failure. Returns infinity if every validation has failed for longer than `failingMsMax`.
+   * Returns how often the message has failed validation while other messages passed, including this failure. Returns
+   * infinity if every validation has failed for longer than `failingMsMax`.
    */
   recordFailure(command: string, messageId: string, now: number): number {
     const validations = this.#byCommand.get(command) ?? { passed: 0, failingSince: null, failedAt: now }
     this.#byCommand.set(command, validations)
     const previous = this.#byMessage.get(messageId)
-    // No command with this name has failed validation for a long time, so treat this failure as the start of a new outage.
+    // A failure after such a long time is the start of a new outage.
     if (previous === undefined && now - validations.failedAt > failingMsMax) validations.failingSince = null
     validations.failedAt = now
     validations.failingSince ??= now
@@ -62,7 +54,6 @@ export class ValidationFailures {
     return attempts
   }
 
-  /** Stops tracking a message that will not be retried. */
   remove(messageId: string): void {
     this.#byMessage.delete(messageId)
   }

@@ -8,12 +8,11 @@ import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 
 /**
- * The minimum interval between two log lines about conflicts with other transactions, in milliseconds, and the minimum
- * number of conflicts that justifies a line. The count restarts whenever that interval passes without a conflict.
+ * The minimum interval between two log lines, and the minimum number of conflicts that justifies a line. The count
+ * restarts whenever that interval passes without a conflict.
  */
 const logEveryMs = 60_000
 const conflictsMin = 5
-/** The maximum number of tables, and of commands, that one log line names. */
 const namesMax = 10
 
 const emptySummary = (since: number) => ({

@@ -26,28 +26,23 @@ import { outcomeOf } from '../outcome.ts'
 import { refusedTrialOf } from '../tables/reruns.ts'
 import { namesTime, repeatedTimes } from '../tables/repeated-times.ts'
 
-/**
- * The number of batches for which a command keeps running under a savepoint after a failure. This many savepoints cost
- * about as much as repeating one batch.
- */
+/** This many savepoints cost about as much as repeating one batch. */
 const guardedBatches = 16
 /**
- * After a constraint violation, a group of commands is normally split at the command whose input has the refused value.
- * A group with more commands than this is split in half instead. Otherwise, if every command were refused, each split
- * would remove only one command and rerun all the rest.
+ * A larger group is split in half, and not at the command whose input has the refused value. Otherwise, if every
+ * command were refused, each split would remove only one command and rerun all the rest.
  */
 const searchedCommandsMax = 64
 /**
- * The maximum number of times that a table command is rerun after constraint violations, each on a different value. On
- * MySQL, this can happen repeatedly: whenever `nextId` gives the command a new row id, another program may insert that
- * id first.
+ * Limits the reruns of a table command after violations on different values. On MySQL, another program may insert each
+ * new id from `nextId` first.
  */
 const idRacesMax = 16
 
 type ChosenValue = 'time' | 'id'
 
 export class ConstraintViolations {
-  /** For each command name, the number of remaining batches in which the command runs under a savepoint. */
+  /** For each command name, the number of batches for which it stays guarded. */
   readonly #guarded = new Map<string, number>()
   /** The values that the database refused in this batch, if the errors name them. */
   readonly #refusedValues = new Set<string>()
@@ -103,7 +98,7 @@ export class ConstraintViolations {
     return (this.#refusedTrials.get(position)?.size ?? 0) > 0
   }
 
-  /** Resets the constraint violations that were recorded for the previous batch. Call this once per batch, not once per attempt. */
+  /** Call this once per batch, not once per attempt. */
   beginBatch(): void {
     if (this.#refusedValues.size > 0) this.#refusedValues.clear()
     if (this.#refusals.size > 0) this.#refusals.clear()
@@ -127,9 +122,8 @@ export class ConstraintViolations {
   }
 
   /**
-   * Makes commands with the same names as these failed commands run under a savepoint in the next batches. `violation`
-   * is the constraint violation that caused the failure, or null if a handler threw. Returns false if all of the names
-   * already ran under a savepoint.
+   * Guards the names of these commands. `violation` is null if a handler threw. Returns false if all names were already
+   * guarded.
    */
   guard(commands: readonly Command[], violation: Violation | null): boolean {
     const before = this.#guarded.size
@@ -140,8 +134,8 @@ export class ConstraintViolations {
   }
 
   /**
-   * Decides the result of a command that violated a constraint while it ran alone. Returns null if the command must run
-   * once more. `isEarly` is true if an earlier command has yet to run.
+   * For a command that ran alone. Returns null if it must run once more. `isEarly` is true if an earlier command has
+   * yet to run.
    */
   decideRetry(command: Command, violation: Violation, isEarly = false): RetryDecision | null {
     const { entry, definition } = command
@@ -156,9 +150,9 @@ export class ConstraintViolations {
     const code = codeOf(definition, violation.names)
     const refusals = this.#refusals.get(command) ?? 0
     const racesMax = value !== null && definition?.options.tables !== undefined ? idRacesMax : 1
-    // If a constraint refused the same value earlier in this batch, the value was already in the database when this command did
-    // its reads. So the constraint violation was not caused by a concurrent write. Other partitions may delete and insert the row
-    // in turn, though. With partitions, a command therefore gets all its reruns before it becomes a dead letter.
+    // A value that was refused earlier in this batch was already in the database when this command did its reads, so no
+    // concurrent write caused the violation. Other partitions may delete and insert the row in turn, though. With
+    // partitions, a command therefore gets all its reruns before it becomes a dead letter.
     const isKnown = value !== null && this.#refusedValues.has(value) && (code !== undefined || !this.#hasPartitions)
     const isFinal = !violation.mayBeRace || refusals >= racesMax || isKnown
     this.#refusals.set(command, refusals + 1)
@@ -192,9 +186,8 @@ export function readsSnapshot({ definition }: Command): boolean {
 }
 
 /**
- * Splits a group of commands after the database has refused their data, preserving their order. If a command's input
- * contains the value that the database's error names, the first such command is isolated. Otherwise the group is split
- * in half.
+ * Isolates the first command whose input contains the refused value, or else splits the group in half. The order is
+ * preserved.
  */
 export function splitAtViolation(commands: readonly Command[], { value }: Violation): (readonly Command[])[] {
   const at = value === null || commands.length > searchedCommandsMax ? -1 : indexOfValue(value, commands)
@@ -222,10 +215,7 @@ function indexOfValue(value: string, commands: readonly Command[]): number {
 
 const valueKey = ({ names, value }: Violation): string | null => (value === null ? null : `${names[0]} ${value}`)
 
-/**
- * Returns the rejection code that the command declares for a constraint. An exact constraint name takes precedence over
- * a pattern with `*`.
- */
+/** Returns the rejection code that the command declares. An exact constraint name takes precedence over a pattern with `*`. */
 function codeOf(definition: AnyCommand | null, names: readonly string[]): string | undefined {
   const constraints = definition?.options.constraints ?? {}
   const exact = names.find((name) => Object.hasOwn(constraints, name))

@@ -10,10 +10,7 @@ import type { Selection } from '../../databases/selection-contract.ts'
 import type { SelectionsOptions } from '../../databases/sql/method-call.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 
-/**
- * Identifies the rows that a failed statement needed to lock, by their keys, by selections or by a SELECT statement.
- * `keepsKeys` is true if the failed statement needs only the weaker row lock that an update takes when it changes no key.
- */
+/** `keepsKeys` is true if the failed statement needs only the weaker row lock that an update takes when it changes no key. */
 export type RowSelector = { readonly keepsKeys: boolean } & (
   | { readonly key: readonly string[]; readonly keys: readonly (readonly SqlValue[])[] }
   | { readonly key: readonly string[]; readonly selections: readonly Selection[] }
@@ -40,8 +37,7 @@ export function contendedRowsOf(error: HeadraceError): ContendedRows {
 function rowsOfCall({ method, args }: HandlerCall): Omit<ContendedRows, 'database'> {
   if (method === 'sql') return rowsOfStatement(args[0] as readonly string[], args.slice(1) as SqlValue[])
   const [table, by, list] = args as [string, string | readonly string[], readonly unknown[]]
-  // The rows that block an insert cannot be determined from the arguments of `insertMany`. An insert waits for the parent row of
-  // a foreign key, or for another transaction's uncommitted row.
+  // An insert waits for a parent row, or for another transaction's uncommitted row. Its arguments do not identify those rows.
   if (method === 'insertMany') return { table, rows: null }
   const { selections, rowKey } = (method === 'selectIn' ? (args[3] ?? {}) : {}) as SelectionsOptions
   if (selections !== undefined) return { table, rows: rowKey === undefined ? null : { key: rowKey, selections, keepsKeys: true } }
@@ -68,7 +64,7 @@ const firstTablePattern = new RegExp(String.raw`\b(?:update|into|(?<!\(\s*\w+\s+
 function rowsOfStatement(parts: readonly string[], values: readonly SqlValue[]): Omit<ContendedRows, 'database'> {
   const text = parts.join(placeholder).trim()
   const table = unquote(firstTablePattern.exec(text)?.[1] ?? '') || null
-  // To build a query that locks the same rows, reuse only the statement's WHERE condition, because a function in its select list may write.
+  // Reuse only the statement's WHERE condition, because a function in its select list may write.
   const [head, target] = updatePattern.exec(text) ?? deletePattern.exec(text) ?? matchLockingSelect(text) ?? []
   if (head === undefined || text.match(/\b(?:select|where|from)\b/gi)?.length !== expectedKeywordCount(text)) return { table, rows: null }
   const condition = text.slice(head.length).replace(/\s(?:returning\s.*|for\s+(?:no\s+key\s+)?update\s*)$/is, '')
@@ -90,10 +86,7 @@ const matchLockingSelect = (text: string): RegExpExecArray | null =>
 /** Returns how often SELECT, FROM and WHERE occur in total in a statement of this kind that has no join and no subquery. */
 const expectedKeywordCount = (text: string): number => (/^update/i.test(text) ? 1 : /^delete/i.test(text) ? 2 : 3)
 
-/**
- * To detect whether the locked rows that a statement needs are changing, their contents are read and hashed. This is
- * the maximum number of rows that are read per statement.
- */
+/** The maximum number of rows per statement that are read and hashed, to detect whether they are changing. */
 const digestRowsMax = 100
 
 /** A set of rows in one table that a single database call can lock or read. */
@@ -106,7 +99,7 @@ export interface RowAccess {
   readDigests(): Promise<(readonly [name: string, digest: string])[]>
 }
 
-/** Combines the given rows of one table into a few database calls that lock or read them. The calls are always in the same order. */
+/** Combines the rows of one table into a few database calls, which are always in the same order. */
 export function createRowAccesses(
   database: Database,
   engine: string | undefined,

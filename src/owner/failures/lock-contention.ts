@@ -29,57 +29,36 @@ import { conflictIn, isClosed, isStorageError } from './retry-policy.ts'
 import type { StallObserver } from '../observer.ts'
 import { type RowAccess, createRowAccesses, type RowSelector, type ContendedRows, contendedRowsOf } from './contended-rows.ts'
 
-/**
- * After a row lock conflict, a batch that may already hold locks uses a short lock timeout. These are that timeout and
- * the period for which it applies, in milliseconds.
- */
+/** The lock timeout after a conflict, and the period for which it applies. */
 const shortWaitMs = 10
 const backOffPeriodMs = 1_000
 /**
- * The timeout with which a batch deliberately waits for rows that another program has locked, in milliseconds. After
- * `missesMin` failed waits, a handler or commit may wait longer, up to the handler's timeout. That longer wait never
- * exceeds the lock timeout for several rows (`changingRowsWaitMs.several`).
+ * The timeout of a lock wait. After `missesMin` failed waits, a handler or commit may wait longer, up to the handler's
+ * timeout, but never longer than `changingRowsWaitMs.several`.
  */
 const lockWaitMs = 125
 const missesMin = 2
 /**
- * The lock timeouts for rows that have changed while a command was waiting to lock them. Such a change shows that other
- * transactions are getting and releasing these locks in turn. The timeout for several rows is shorter than for one row,
- * because the batch may already hold some of them, and PostgreSQL aborts a deadlocked transaction after one second.
+ * A row that has changed during a wait shows that other transactions are getting its lock in turn. The timeout for
+ * several rows is shorter, because the batch may already hold some of them, and PostgreSQL aborts a deadlocked
+ * transaction after one second.
  */
 const changingRowsWaitMs = { one: 2_000, several: 800 }
-/**
- * After a batch has waited for row locks, a cooldown follows, in which no further lock wait is allowed. The cooldown
- * lasts this many times as long as the wait. If the locked rows are not seen to change, the factor doubles with each
- * consecutive failed wait, up to `cooldownFactorMax`.
- */
+/** If the rows are not seen to change, this factor doubles with each consecutive failed wait, up to `cooldownFactorMax`. */
 const cooldownFactor = 3
 const cooldownFactorMax = 64
-/**
- * A wait for row locks is followed by a cooldown, in which no further lock wait is allowed. The cooldown grows with the
- * duration of the wait, but this many milliseconds are not counted. The alternative to waiting, which is to split the
- * batch and postpone its keys, would take that long too.
- */
+/** This much of a wait causes no cooldown, because splitting the batch and postponing its keys would take that long too. */
 const cooldownExemptMs = { perKey: 2 * shortWaitMs, max: 250 }
-/**
- * If all commands have had the same key for this many milliseconds, their waits for row locks delay no other key. The
- * usual pause between two lock waits is then not needed.
- */
+/** If all commands have had the same key for this long, their lock waits delay no other key, and need no cooldown. */
 const singleKeyMs = 5_000
-/**
- * The maximum number of attempts in which a batch waits for locked rows before the batch is split. This lets a batch
- * that conflicts in two tables wait once for each table.
- */
+/** A batch is split after this many lock waits. If it conflicts in two tables, it can wait once for each table. */
 const lockAttemptsMax = 2
-/** The state that tracks contention for row locks is reset after this many milliseconds without a lock conflict. */
+/** All state is reset after this long without a conflict. */
 const resetAfterMs = 60_000
-/**
- * Limits the size of two collections: the keys whose next attempt will wait for a row lock, and the row digests that
- * are stored to detect changes to locked rows.
- */
+/** Limits both the keys with a lock request and the row digests. */
 const keysMax = 10_000
 
-/** Describes the row locks that the commands of one key will wait for in their next attempt. */
+/** The rows that the commands of one key will wait for in their next attempt. */
 interface LockRequest {
   readonly first: (ContendedRows & { readonly table: string; readonly rows: RowSelector }) | null
   /** The name of the command whose handler waits for the lock. Null if no handler waits. */
@@ -87,28 +66,17 @@ interface LockRequest {
   readonly atCommit: boolean
 }
 
-/** The state of the current batch attempt. Only one attempt runs at a time. */
+/** Only one attempt runs at a time. */
 interface Attempt {
   readonly requests: Map<string, LockRequest>
-  /**
-   * The waits for row locks that were planned for this attempt of the batch, but are skipped. They are skipped because
-   * a batch has waited recently, and a pause must follow each wait. Each wait belongs to a command key, and is planned
-   * again if that key's commands fail to lock their rows again.
-   */
+  /** The requests that this attempt skips because of a cooldown. Each is planned again if its key has another conflict. */
   readonly deferredRequests: Map<string, LockRequest>
-  /**
-   * True if this attempt of the batch allows one handler to wait for rows that other transactions have locked. Becomes
-   * false when that handler starts.
-   */
+  /** True if one handler may wait for locks in this attempt. Becomes false when that handler starts. */
   isHandlerDue: boolean
-  /**
-   * True while the transaction has the long lock timeout that lets it wait for contended rows. That timeout stays set
-   * even after a failed wait.
-   */
+  /** True while the transaction has the timeout of a lock wait, which stays set even after a failed wait. */
   hasLongTimeout: boolean
   waitingSince: number | null
   hasWaited: boolean
-  /** True if this attempt to apply the batch locked rows in advance, before it ran the handlers. */
   hasPrelocked: boolean
   backedOff: boolean
 }
@@ -132,30 +100,15 @@ export class LockContention {
   readonly #stalls: StallObserver
   readonly #handlerTimeoutMs: number
   readonly #lockRequests = new Map<string, LockRequest>()
-  /**
-   * The last lock conflict and its time on the monotonic clock. Null if there was no conflict since the contention
-   * state was last reset.
-   */
+  /** `at` is on the monotonic clock. Null if there was no conflict since the last reset. */
   #lastConflict: { readonly conflict: HeadraceError; readonly at: number } | null = null
-  /**
-   * A digest of each contended row's contents, read before the last wait for that row's lock, and the time of that
-   * read. The time uses the wall clock, like a command's `acceptedAt`.
-   */
+  /** Each contended row's contents before the last wait for its lock. `at` uses the wall clock, like a command's `acceptedAt`. */
   readonly #rowDigests = new Map<string, { readonly digest: string; readonly at: number }>()
-  /**
-   * The key of the most recent command, and the last time that two consecutive commands had different keys. Used to
-   * detect that all recent commands have the same key.
-   */
+  /** The key of the most recent command, and the last time that two consecutive commands had different keys. */
   readonly #keys = { last: '', changedAt: Number.NEGATIVE_INFINITY }
-  /**
-   * The number of times that a batch has waited for a row lock without getting it: consecutively, and in total since
-   * the contention state was last reset.
-   */
+  /** The number of failed lock waits: consecutively, and in total since the last reset. */
   #misses = { inRow: 0, all: 0 }
-  /**
-   * The end times of the two cooldowns during which batches may not wait for row locks. `unchangedRows` prevents lock
-   * waits for rows that are not observed to change, and `all` prevents all lock waits.
-   */
+  /** `unchangedRows` prevents lock waits for rows that are not observed to change, and `all` prevents all lock waits. */
   readonly #cooldownUntil = { unchangedRows: 0, all: 0 }
   #attempt = newAttempt(new Map())
   #skipsCooldown = false
@@ -166,10 +119,7 @@ export class LockContention {
     this.#handlerTimeoutMs = handlerTimeoutMs
   }
 
-  /**
-   * True if a row lock conflict is being handled, so that a batch attempt must call `beforeHandlers`, `afterHandlers`
-   * and `afterCommit`.
-   */
+  /** While this is true, an attempt must call `beforeHandlers`, `afterHandlers` and `afterCommit`. */
   get isActive(): boolean {
     return this.#lastConflict !== null
   }
@@ -184,10 +134,7 @@ export class LockContention {
     return this.#attempt.waitingSince !== null
   }
 
-  /**
-   * True if the batch's next attempt may wait for rows that other transactions have locked. Always false if the current
-   * attempt has already waited for such rows.
-   */
+  /** True if the batch's next attempt may have a lock wait. Always false if the current attempt has had one. */
   get mayWaitForLocks(): boolean {
     return this.#attempt.requests.size === 0 && !this.#isCoolingDown
   }
@@ -197,18 +144,13 @@ export class LockContention {
     return now < this.#cooldownUntil.all && now - this.#keys.changedAt < singleKeyMs
   }
 
-  /**
-   * Call this before the handlers run in each attempt of a batch. If waiting for locks is currently allowed, locks the
-   * rows that caused earlier lock conflicts, and waits until they are locked. Also sets a short lock timeout for the
-   * handlers if needed.
-   */
+  /** If a lock wait is allowed, waits for the recorded rows. Also sets the short lock timeout for the handlers if needed. */
   async beforeHandlers(batch: Batch, commands: readonly Command[]): Promise<void> {
     const quietMs = performance.now() - (this.#lastConflict?.at ?? 0)
     this.#recordKeys(commands)
     const requests = this.#takeLockRequests(commands)
-    // After a batch has waited for row locks, further waits are normally suspended for a cooldown period. The cooldown is skipped
-    // if the previous attempt got the locks that it waited for, but then failed to lock other rows. Otherwise that successful
-    // wait would be wasted.
+    // The cooldown is skipped if the previous attempt got the locks that it waited for, but then failed to lock other
+    // rows. Otherwise that successful wait would be wasted.
     const skipsCooldown = this.#skipsCooldown
     this.#skipsCooldown = false
     this.#attempt = this.#isCoolingDown && !skipsCooldown ? newAttempt(new Map(), requests) : newAttempt(requests)
@@ -220,10 +162,7 @@ export class LockContention {
     await this.#useShortWait(batch)
   }
 
-  /**
-   * Sets the row lock timeout for the next handlers. Call this before the handlers of one group of commands that are
-   * applied together, or before the `run` handler of one command, outside its savepoint.
-   */
+  /** Sets the lock timeout. Call this before the handlers of a segment, or before one command's `run`, outside its savepoint. */
   async beforeHandler(batch: Batch, commands: readonly Command[]): Promise<void> {
     if (this.#attempt.hasLongTimeout) return this.#useShortWait(batch)
     if (!commands.some(({ entry }) => this.#attempt.requests.get(entry.key)?.inHandlerOf === entry.command)) return
@@ -231,7 +170,6 @@ export class LockContention {
     await this.#waitInPlace(batch, commands[0]?.definition?.options.timeoutMs)
   }
 
-  /** Call this after the last command handler of a batch attempt has run. */
   async afterHandlers(batch: Batch): Promise<void> {
     this.#attempt.isHandlerDue = false
     if (this.#attempt.hasLongTimeout) await this.#useShortWait(batch)
@@ -245,7 +183,7 @@ export class LockContention {
     this.#cooldownUntil.unchangedRows = 0
   }
 
-  /** Records the error and returns true if it is a conflict with another transaction. Otherwise returns false. */
+  /** Returns true if the error is a conflict with another transaction. */
   recordIfConflict(error: unknown, commands: readonly Command[]): boolean {
     const conflict = conflictIn(error)
     if (conflict === null) return false
@@ -264,8 +202,8 @@ export class LockContention {
     const atCommit = isLockedAtCommit(conflict)
     for (const { entry } of commands) {
       const previous = this.#attempt.requests.get(entry.key)
-      // Detect that locking rows in advance did not help. This batch attempt first locked the rows that caused the previous lock
-      // conflict, and still hit a conflict. The new conflict must come from a trigger, a foreign key, or a second contended row.
+      // If the attempt has locked the recorded rows first, the new conflict must come from a trigger, a foreign key, or
+      // a second row.
       const wasNotEnough =
         this.#attempt.hasPrelocked &&
         previous?.first != null &&
@@ -280,10 +218,7 @@ export class LockContention {
     return true
   }
 
-  /**
-   * Returns true if a batch should be retried unchanged after it has failed `conflicts` times on rows that other
-   * transactions have locked. Otherwise the batch must be split or postponed.
-   */
+  /** Returns true if a batch should be retried unchanged after this many conflicts. Otherwise it must be split or postponed. */
   shouldRetry(conflicts: number): boolean {
     if (conflicts > lockAttemptsMax) return false
     this.#skipsCooldown = this.#attempt.hasPrelocked
@@ -291,10 +226,7 @@ export class LockContention {
     return this.#attempt.hasWaited || this.mayWaitForLocks || performance.now() >= this.#cooldownUntil.unchangedRows
   }
 
-  /**
-   * Forgets which rows these commands failed to lock. Call this before a batch is split, so that each half discovers
-   * for itself which rows it needs.
-   */
+  /** Call this before a batch is split, so that each half discovers for itself which rows it needs. */
   dropLockRequests(commands: readonly Command[]): void {
     for (const { entry } of commands) this.#lockRequests.delete(entry.key)
   }
@@ -319,9 +251,8 @@ export class LockContention {
   }
 
   /**
-   * Locks in advance the rows that these commands failed to lock in an earlier attempt. Only rows of one table are
-   * locked, because the batch would have to wait for a second table while holding locks. It chooses the table that the
-   * most commands need.
+   * Locks only the rows of the table that the most commands need, because the batch would have to wait for a second
+   * table while holding locks.
    */
   async #prelockRows(batch: Batch, commands: readonly Command[]): Promise<void> {
     const candidates = commands.flatMap((command) => {
@@ -354,8 +285,7 @@ export class LockContention {
       this.#attempt.hasPrelocked = true
     } catch (error) {
       if (this.recordIfConflict(error, chosenCommands) || isStorageError(error) || isClosed(error)) throw error
-      // Headrace itself issued this statement to lock the rows in advance, so no command is blamed for its failure. In the
-      // batch's next attempt, the handlers wait for the locks instead.
+      // The statement is Headrace's own, so no command is blamed. In the next attempt, the handlers wait for the locks instead.
       throw new HeadraceError('row-locked', `The rows of '${one.table}' could not be locked in advance.`, {
         details: { database: one.database, lockedTable: one.table },
         cause: error,
@@ -372,10 +302,8 @@ export class LockContention {
   }
 
   /**
-   * Returns the lock timeout for rows that other transactions have locked, or null if this attempt of the batch should
-   * not wait for these rows. The result depends on whether the rows are changing, which is detected by comparing
-   * digests of their contents. Digests from before `since` are ignored, because earlier batches may have changed the
-   * rows.
+   * Returns the lock timeout, or null if this attempt should not wait for these rows. The result depends on whether the
+   * rows' digests change. Digests from before `since` are ignored, because earlier batches may have changed the rows.
    */
   async #waitMsFor(all: readonly RowAccess[], since: number): Promise<number | null> {
     const at = Date.now()
@@ -410,16 +338,13 @@ export class LockContention {
     await batch.waitForRows?.(shortWaitMs)
   }
 
-  /**
-   * Ends the batch's current wait for row locks, if any, and starts the cooldown during which further lock waits are
-   * restricted. Returns the time waited, in milliseconds.
-   */
+  /** Ends the current lock wait, if any, and starts the cooldown. Returns the time waited, in milliseconds. */
   #endWait(): number {
     const { waitingSince, requests } = this.#attempt
     if (waitingSince === null) return 0
     this.#attempt.waitingSince = null
     const now = performance.now()
-    // Cap the measured duration of the lock wait, because the process may have been paused during the wait.
+    // The duration is capped, because the process may have been paused during the wait.
     const waitedMs = Math.min(now - waitingSince, changingRowsWaitMs.one)
     const owedMs = Math.max(0, waitedMs - Math.min(requests.size * cooldownExemptMs.perKey, cooldownExemptMs.max))
     this.#cooldownUntil.all = (this.#isCoolingDown ? this.#cooldownUntil.all : now) + owedMs * cooldownFactor

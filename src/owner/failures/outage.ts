@@ -35,13 +35,12 @@ import type { Backlog } from '../backlog/backlog.ts'
  */
 const splitFailuresMin = 3
 const blameFailuresMin = 6
-/** The interval between checks for other waiting commands during a backoff, in milliseconds. */
+/** The interval between checks for other waiting commands during a backoff. */
 const pollMs = 20
-/** The interval between probes while home is unavailable, in milliseconds. */
 export const homeProbeMs = 250
-/** The longest time for which a control batch holds up all other writes, in milliseconds. */
+/** The longest time for which a control batch holds up all other writes. */
 const controlMsMax = 30_000
-/** The interval between the statements that keep the sessions from being idle, in milliseconds. */
+/** The interval between the statements that keep the sessions from being idle. */
 const pingMs = 50
 /** The errors that the commands' own statements may cause. */
 const statementErrorCodes: readonly ErrorCode[] = ['engine-unavailable', 'disk-full', 'sql-conflict', 'transaction-aborted']
@@ -58,28 +57,21 @@ export interface OutageContext {
    * callback has resolved. See `Loop.betweenBatches`.
    */
   readonly batchLock: Semaphore
-  /** True if commands arrive through a command queue. */
   readonly hasQueue: boolean
   readonly followUps: { hasWork(): boolean }
-  /**
-   * For each unavailable database whose retries are exhausted, the last time that its commands were refused or
-   * postponed, on the monotonic clock.
-   */
+  /** For each such database, the last time that its commands were refused or postponed, on the monotonic clock. */
   readonly retriesExhaustedAt: Map<string, number>
-  /** Aborts when the owner stops, which cancels all waits. */
   readonly stopped: AbortSignal
 }
 
 export interface FailedAttempt {
-  /** The commands that the failed attempt of the batch was supposed to apply. */
   readonly ready: readonly Command[]
-  /** The commands that the failed attempt was to apply (`ready`), plus the commands that were to be parked or stored as dead letters. */
+  /** `ready`, plus the commands that were to be parked or stored as dead letters. */
   readonly all: readonly Command[]
   /** True if the attempt got as far as calling a handler. */
   readonly wasCalled: boolean
 }
 
-/** The changes to make before the next attempt of the batch. */
 export interface NextAttempt {
   readonly refused: ReadonlySet<Command>
   readonly toPostpone: readonly Command[]
@@ -89,7 +81,6 @@ export interface NextAttempt {
 
 const unchanged: NextAttempt = { refused: new Set(), toPostpone: [], mustIsolate: false }
 
-/** Returns the error that callers receive when their commands are refused because of a storage failure. */
 export function refusalAfter(failure: HeadraceError, { retryMaxMs }: Pick<Limits, 'retryMaxMs'>): HeadraceError {
   return new HeadraceError(failure.code, failure.message, { retryAfterMs: retryMaxMs, cause: failure })
 }
@@ -98,7 +89,7 @@ export class Outage {
   readonly #context: OutageContext
   readonly #startedAt = performance.now()
   #failures = 0
-  /** How many times in a row the batch has failed although a small test write succeeded right afterwards. */
+  /** How many times in a row the batch has failed although a probe write succeeded right afterwards. */
   #isolatedFailures = 0
   #firstIsolatedFailureAt = 0
   /** True if the batch was already split because it failed while other writes succeeded. Its halves are then split after fewer failures. */
@@ -110,10 +101,7 @@ export class Outage {
     this.#context = context
   }
 
-  /**
-   * Creates a separate `Outage` to handle the storage errors of the first half of a split batch. This object continues
-   * with the second half.
-   */
+  /** This object continues with the second half of the split batch. */
   forFirstHalf(): Outage {
     const part = new Outage(this.#context)
     part.#isSplit = this.#isSplit
@@ -152,10 +140,7 @@ export class Outage {
     await pause(leftMs(), stopped)
   }
 
-  /**
-   * Returns the name of the database server other than home whose disk is full, if only some of these commands use that
-   * server. Otherwise returns null.
-   */
+  /** Returns the database server other than home whose disk is full, if only some of these commands use that server. */
   #fullDatabaseOfSome(error: HeadraceError, ready: readonly Command[]): string | null {
     if (error.code !== 'disk-full' || isTemporaryFileError(error)) return null
     const server = this.#context.home.servers?.find(({ name }) => name === error.details?.['database'])?.name
@@ -167,8 +152,7 @@ export class Outage {
   async #retryOrRefuse(error: HeadraceError, commands: readonly Command[], wait: (ms: number) => Promise<void>): Promise<NextAttempt> {
     const { batchRetriesMax, retryBaseMs, retryMaxMs } = this.#context.limits
     this.#failures += 1
-    // If the disk is full, refuse the commands that are not yet durable without retrying them, because the disk will not be freed
-    // within the time that a caller waits.
+    // A full disk gets no retries before the refusal, because it will not be freed within the time that a caller waits.
     if (error.code !== 'disk-full' && this.#failures <= batchRetriesMax) {
       await wait(backoffMs(this.#failures - 1, retryBaseMs, retryMaxMs))
       return unchanged
@@ -220,15 +204,15 @@ export class Outage {
   }
 
   /**
-   * Returns true if a probe write succeeds, which suggests that the batch's commands caused the failure and not an
-   * outage. The probe goes to the database named by `unavailable`, or to home if that is null.
+   * Returns true if a probe write succeeds, which suggests that the batch's commands caused the failure. The probe goes
+   * to the database named by `unavailable`, or to home if that is null.
    */
   async #failsAlone(error: HeadraceError, { ready, wasCalled }: FailedAttempt, unavailable: string | null): Promise<boolean> {
     const { home } = this.#context
     if (unavailable !== null && !isReadOnlyTransactionError(error)) return false
     if (!wasCalled || !statementErrorCodes.includes(error.code)) return false
-    // If the error does not point to a command and some commands are not yet durable, do not search for a command that causes the
-    // failure. The commands that are not durable are refused anyway when the retries are exhausted.
+    // Don't search for a culprit if the error points to no command, and some commands are not yet durable. Those
+    // commands are refused anyway when the retries are exhausted.
     if (!mayBeCausedByCommand(error) && !ready.every(({ isDurable }) => isDurable)) return false
     try {
       await (unavailable === null ? home.probe() : home.servers?.find(({ name }) => name === unavailable)?.probeOnce(true))
@@ -242,8 +226,7 @@ export class Outage {
   async #isolateCause(error: HeadraceError, ready: readonly Command[]): Promise<NextAttempt> {
     const { limits, stopped } = this.#context
     const isBlamed = ready.length === 1 && mayBeCausedByCommand(error)
-    // If temporary files filled the disk, look for the responsible command after the first failure instead of retrying unchanged.
-    // Filling a disk takes long, and harms every other program that writes to it.
+    // Look for the culprit at once, because filling a disk takes long, and harms every other program that writes to it.
     const failuresMin = isTemporaryFileError(error) ? 1 : isBlamed ? blameFailuresMin : this.#isSplit ? 1 : splitFailuresMin
     if (++this.#isolatedFailures === 1) this.#firstIsolatedFailureAt = performance.now()
     // The control batch comes before the last attempt, so that a command is not blamed for outside faults that have just stopped.

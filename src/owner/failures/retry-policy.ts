@@ -25,11 +25,10 @@ import type { Command } from '../command.ts'
 import { originOf } from './error-origin.ts'
 
 export const retriesDefault = 3
-/** How long after its acceptance a command may wait for a node whose app defines that command, in milliseconds. */
+/** How long after its acceptance a command may wait for a node whose app defines that command. */
 export const unknownMsMax = 3_600_000
-/** How often the owner process may be killed externally while a command runs alone, before that command is considered the cause. */
+/** After this many external kills of the owner while a command runs alone, that command is considered the cause. */
 export const killsMax = 10
-/** The maximum length of the error message that a dead letter stores, in characters. */
 const messageMax = 2_000
 
 /** Thrown around a handler to roll back its changes, and to call it again: in this batch, or in a later one. Neither counts as a failure. */
@@ -62,7 +61,6 @@ const permanentCodes: readonly ErrorCode[] = [
   'message-too-large',
 ]
 
-/** Transient storage errors, after which the whole batch is retried. */
 const transientCodes: readonly ErrorCode[] = [
   'sql-busy',
   'disk-full',
@@ -73,12 +71,12 @@ const transientCodes: readonly ErrorCode[] = [
   'transaction-aborted',
 ]
 
-/** Errors after which this owner must stop. */
 const fatalCodes: readonly ErrorCode[] = ['storage-failed', 'fenced', 'epoch-outdated', 'data-corrupt']
 
 /**
- * Returns true for a transient storage error. Use this predicate and the following ones only on errors from home and
- * the databases. A handler may throw any error, so its errors must not be classified.
+ * Returns true for a transient storage error, after which the whole batch is retried. Use this predicate and the
+ * following ones only on errors from home and the databases. A handler may throw any error, so its errors must not be
+ * classified.
  */
 export function isOutage(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && (transientCodes.includes(error.code) || isConnectionRejected(error))
@@ -93,18 +91,11 @@ export function isClosed(error: unknown): boolean {
   return HeadraceError.is(error) && error.code === 'stopping'
 }
 
-/**
- * Returns true if another program has locked a row. Use it only on errors from home and the databases, never on errors
- * that a handler threw.
- */
 export function isRowLocked(error: unknown): boolean {
   return HeadraceError.is(error) && error.code === 'row-locked'
 }
 
-/**
- * Returns the error or its cause if it reports a conflict with another transaction, and otherwise null. Do not use it
- * on errors that a handler threw.
- */
+/** Returns the error or its cause if it reports a conflict with another transaction, and otherwise null. */
 export function conflictIn(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
   if (isRowLocked(error) || isLockedAtCommit(error) || isDeadlock(error) || isSnapshotConflict(error)) return error
@@ -144,11 +135,11 @@ export interface RetryDecision {
   readonly command: Command
   /** The command as home stores it until its next attempt. */
   readonly entry: Entry
-  /** True if the command's key is blocked, so that all later commands with that key wait. */
+  /** If true, all later commands of the key wait. */
   readonly blocks: boolean
   /** The time of the key's next attempt. Null if the command has its final outcome. */
   readonly retryAt: number | null
-  /** The final outcome of the command. Null if the command will be retried. */
+  /** Null if the command will be retried. */
   readonly outcome: StoredOutcome | null
   readonly deadLetter: DeadLetter | null
   /** The error that causes the retry. Undefined if the command has not failed, or has become a dead letter. */
@@ -174,7 +165,7 @@ export function failureOf(error: unknown): { readonly code: ErrorCode; readonly 
   return { code: HeadraceError.is(error) ? error.code : 'handler-failed', message: errorMessage(error, messageMax) }
 }
 
-/** Turns a failed command into a dead letter. `entry.attempts` must already include the last attempt. */
+/** `entry.attempts` must already include the last attempt. */
 export function toDeadLetter(command: Command, entry: Entry, error: unknown, mayBlock = true): RetryDecision {
   const { code, message } = failureOf(error)
   const blocks = mayBlock && command.definition?.options.onDeadLetter === 'block'
@@ -216,7 +207,7 @@ export function postpone(command: Command, { retryBaseMs, retryMaxMs }: Pick<Lim
   return { command, entry: { ...command.entry }, blocks: true, retryAt, outcome: null, deadLetter: null }
 }
 
-/** Returns the error for a suspect that must not be retried, because the process died too often while it ran. Otherwise returns null. */
+/** Returns an error if the process died too often while this suspect ran, so that it must not be retried. */
 export function crashLimitError({ entry, definition }: Command): HeadraceError | null {
   const { suspect, attempts, kills } = entry
   if (!suspect || (attempts <= (definition?.options.retries ?? retriesDefault) && kills < killsMax)) return null

@@ -136,7 +136,6 @@ export class AppSchedules {
     return listSchedules(this.#definition, now)
   }
 
-  /** Yields a schedule's times from `from` on, and before `until`. */
   *timesOf(name: string, from: number, until: number): Generator<number> {
     const { times } = this.#running.find((running) => running.name === name) as RunningSchedule
     for (let time = times.after(from - 1); time !== null && time < until; time = times.after(time)) yield time

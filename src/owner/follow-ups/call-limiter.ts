@@ -9,7 +9,7 @@
  */
 import type { PerformLimits } from '../../app/perform.ts'
 
-/** Calls start with commits, so they may catch up on this much lost time, in milliseconds. */
+/** Calls start with commits, so they may catch up on this much lost time. */
 const toleranceMs = 50
 /** `free` divides by the interval and `takeTurn` adds it up, and the two must agree. */
 const roundingErrorMs = 0.1
@@ -37,7 +37,6 @@ export class CallLimiter {
     this.#nextStartAt = lastStartAt + this.#intervalMs
   }
 
-  /** The time from which the rate allows the next call. */
   get nextStartAt(): number {
     return Math.ceil(this.#nextStartAt)
   }

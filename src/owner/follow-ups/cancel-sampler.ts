@@ -16,13 +16,9 @@ import { publish } from '../../std/diagnostics.ts'
 
 /** An owner looks up this many cancels of each command without a pause. */
 const firstLookupsMax = 4
-/**
- * The pause before each later lookup of a command is this many milliseconds for each partition. Every lookup asks all
- * partitions, so a partition gets the same load however many partitions there are.
- */
+/** The pause before each later lookup. Every lookup asks all partitions, so a partition gets the same load at any count. */
 const pauseMsPerPartition = 1_000
 
-/** The names that one committed command has cancelled without a routing value. */
 export interface PlainCancel {
   readonly command: string
   readonly tenant: string
@@ -75,7 +71,7 @@ export function missedCancelFinding(cancel: PlainCancel, name: string, followUps
 
 interface Sampling {
   lookups: number
-  /** The earliest time of the next lookup, on the monotonic clock. */
+  /** On the monotonic clock. */
   nextAt: number
   finding: Finding | null
 }

@@ -33,7 +33,6 @@ export class CommitPlan {
     this.#nextNumber = nextNumber
   }
 
-  /** The changes for home, or undefined if there are none. */
   get changes(): FollowUpChanges | undefined {
     const { schedules, positions, allowsPerform } = this
     const insert = [...[...this.waiting.values(), ...this.started].map(({ row }) => row), ...this.accepted]
@@ -108,7 +107,6 @@ export class CommitPlan {
     })
   }
 
-  /** Adds the rows that are waiting to be replaced. */
   replaceChanging(): void {
     for (const [before, { row, checked, isRenumbered }] of this.#loaded.changing) {
       if (this.removes(row)) continue

@@ -4,7 +4,6 @@ import type { FollowUpChanges } from '../../home/follow-up-contract.ts'
 import type { Command } from '../command.ts'
 import type { Sends } from './send.ts'
 
-/** What the commit of a batch does with its commands. */
 export interface BatchEffects {
   /** What the accepted commands send and cancel, in the order in which the commands ran. */
   readonly sends: Iterable<Sends>

@@ -26,10 +26,9 @@ import { sizeOf } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { laneOf } from './send.ts'
 
-/** The limits of one page. The row that reaches the size limit is the last one. */
+/** The row that reaches the size limit is the last one of its page. */
 const pageRowsMax = 512
 const pageBytesMax = 1024 ** 2
-/** The bounds of the delay before a page is sent again, in milliseconds. */
 const retryBaseMs = 20
 const retryMaxMs = 1_000
 
@@ -50,11 +49,9 @@ export function initialState({ index, count }: Pick<Partition, 'index' | 'count'
   return { partition: `${index} of ${count}`, term: 0, received: {} }
 }
 
-/** Returns true if the target has not stored this row yet. */
 export const isAfterMark = ({ term = 0, number }: StoredFollowUp, [markTerm, markNumber]: Mark = [0, 0]): boolean =>
   term > markTerm || (term === markTerm && number > markNumber)
 
-/** Converts a row of an outgoing lane to the row that its target stores. */
 export function asReceived({ term: _, ...row }: StoredFollowUp, commands: Definition['commands']): StoredFollowUp {
   const command = commands.get(row.command)
   const lane = command === undefined || row.failure !== undefined ? applyLane : laneOf(command)
@@ -82,7 +79,6 @@ export class CrossPartition {
   #planned: Omit<ExchangeState, 'log'>
   #isStateStored = false
   readonly #incoming = new Map<FollowUpPage, Deferred<void>>()
-  /** The targets that a page is on its way to. */
   readonly #busyTargets = new Set<number>()
   /** The numbers of the rows that their targets have confirmed. */
   readonly #delivered: number[] = []
@@ -111,7 +107,6 @@ export class CrossPartition {
     return !this.#isStateStored || this.#incoming.size > 0 || this.#delivered.length > 0
   }
 
-  /** True while a target has not confirmed a page. */
   get isDelivering(): boolean {
     return this.#busyTargets.size > 0
   }

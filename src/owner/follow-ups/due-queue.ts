@@ -7,13 +7,12 @@
 import { type DuePage, type FollowUpStore, type LanePlace, type StoredFollowUp, substituteKeyOf } from '../../home/follow-up-contract.ts'
 import type { ValidatedCommand } from '../admission/validate.ts'
 
-/** The limits of one read. A queue reads again when less than half a page is left, so it holds at most 1.5 pages. */
+/** A queue reads again when less than half a page is left, so it holds at most 1.5 pages. */
 export const pageRowsMax = 1_024
 export const pageBytesMax = 4 * 1024 ** 2
 /** Counting due rows scans them, so the count for metrics stops at this number. */
 const countMax = 100_000
 
-/** A stored follow-up that the owner holds in memory. */
 export interface DueFollowUp {
   readonly row: StoredFollowUp
   /** Null if the follow-up has not been validated by this owner. */
@@ -22,7 +21,6 @@ export interface DueFollowUp {
 
 export const keyOfFollowUp = ({ row, checked }: DueFollowUp): string => checked?.key ?? row.key ?? substituteKeyOf(row)
 
-/** Returns the size that a follow-up counts toward limits in bytes. */
 export const sizeOf = ({ input, caller, performed = '' }: StoredFollowUp): number => input.length + caller.length + performed.length
 
 export class DueQueue {
@@ -52,7 +50,6 @@ export class DueQueue {
     return this.#nextDue
   }
 
-  /** True if the queue has read to the end of its lane. */
   get isCaughtUp(): boolean {
     return this.#nextDue === Number.POSITIVE_INFINITY
   }
@@ -78,7 +75,6 @@ export class DueQueue {
     return this.#nextDue <= now
   }
 
-  /** Counts the due rows that have not been read yet. */
   async countUnread(store: FollowUpStore, now: number, after = this.after): Promise<number> {
     return this.hasUnread(now) ? store.countDue({ ...this.#range(now), after, limit: countMax }) : 0
   }
@@ -87,7 +83,6 @@ export class DueQueue {
     return { lane: this.lane, after: this.after, until: this.#isTimed ? now : 0 }
   }
 
-  /** Makes the next read start at the beginning of the lane. */
   rewind(): void {
     this.after = this.#start
     this.#nextDue = this.after.due

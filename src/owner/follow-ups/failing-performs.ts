@@ -17,7 +17,6 @@ interface Streak {
   readonly since: number
   readonly calls: number
   readonly lastFailure: FollowUpFailure
-  /** The numbers of the follow-ups that are still retried. */
   readonly retrying: Set<number>
 }
 

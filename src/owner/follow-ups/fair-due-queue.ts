@@ -36,7 +36,6 @@ interface Tenant extends Usage {
 const placeOf = ({ due, number }: StoredFollowUp): LanePlace => ({ due: due as number, number })
 const isBefore = (a: LanePlace, b: LanePlace): boolean => a.due < b.due || (a.due === b.due && a.number < b.number)
 
-/** Returns true if a tenant uses less than its share. */
 const isBelowShare = ({ rows, bytes }: Usage, tenantCount: number, part = 1): boolean =>
   rows === 0 || (rows < part * Math.min(pageRowsMax, sharedRows / tenantCount) && bytes < (part * pageBytesMax) / tenantCount)
 

@@ -33,14 +33,14 @@ import { Performs } from './performs.ts'
 import { Placeholders } from './placeholders.ts'
 import { AppSchedules } from './app-schedules.ts'
 
-/** The wall clock can jump, so a wait for a due time checks the clock at least this often, in milliseconds. */
+/** The wall clock can jump, so a wait for a due time checks the clock at least this often. */
 const clockPollMs = 1_000
-/** How long the follow-ups wait after home has failed, or while a limit is reached, in milliseconds. */
+/** How long the follow-ups wait after home has failed, or while a limit is reached. */
 const pauseMs = 200
 /** While callers are active, a batch gets this many follow-ups for each waiting command, and at least `shareMin`. */
 const sharePerCommand = 1.5
 const shareMin = 64
-/** Callers count as active for this long after one was last seen waiting, in milliseconds. */
+/** Callers count as active for this long after one was last seen waiting. */
 const callersActiveMs = 100
 
 export interface FollowUpDependencies {
@@ -48,7 +48,7 @@ export interface FollowUpDependencies {
   readonly home: Home
   readonly backlog: Backlog
   readonly ask: PerformHost['ask']
-  /** Passes follow-ups to another partition. Required if the definition is that of a partition. */
+  /** Required if the definition is that of a partition. */
   readonly deliver?: CrossPartitionDependencies['deliver'] | undefined
   /** Default: `perform` is called in this process. */
   readonly performRunner?: PerformRunner | undefined
@@ -66,7 +66,6 @@ export class FollowUps implements BatchFollowUps {
   readonly now: () => number
   /** Null if the app has no partitions. */
   readonly crossPartition: CrossPartition | null
-  /** Receives the rows that a commit has inserted or replaced. */
   onStored: (rows: readonly StoredFollowUp[]) => void = () => {}
   readonly #dependencies: FollowUpDependencies
   readonly #loader: FollowUpLoader
@@ -199,10 +198,7 @@ export class FollowUps implements BatchFollowUps {
     }
   }
 
-  /**
-   * Returns how many follow-ups may join the next batch: at most half a batch. Callers wait for the whole batch, so while
-   * there are callers, the share also depends on their number.
-   */
+  /** Callers wait for the whole batch, so while there are callers, the follow-ups' share also depends on their number. */
   #share(): number {
     const { definition, backlog } = this.#dependencies
     const half = Math.max(1, Math.floor(definition.options.batchCommandsMax / 2))
@@ -282,7 +278,6 @@ export class FollowUps implements BatchFollowUps {
     })
   }
 
-  /** Records that a redrive has made a follow-up due again. */
   rescheduled(number: number): void {
     this.loaded.forget(number)
     this.loaded.queuePairOf(applyLane).immediate.expect({ due: 0, number })

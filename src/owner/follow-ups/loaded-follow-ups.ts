@@ -22,7 +22,6 @@ interface Loaded {
   readonly queue: DueQueue | null
 }
 
-/** A row that the next commit stores in place of another row. */
 export interface Replacement extends DueFollowUp {
   /** If true, the row gets a new number, and so goes to the end of its lane. */
   readonly isRenumbered: boolean

@@ -23,13 +23,13 @@ import type { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { isForPlaceholder, withKnownPlaceholders } from './placeholders.ts'
 import { isRefusal, laneOf } from './send.ts'
 
-/** The bounds of the delay after which postponed follow-ups are read again, in milliseconds. The delay doubles each time. */
+/** The delay before postponed follow-ups are read again doubles each time, within these bounds. */
 const revisitMsMin = 1_000
 const revisitMsMax = 600_000
-/** Reading postponed follow-ups again just to turn them into dead letters is done at most this often, in milliseconds. */
+/** Reading postponed follow-ups again just to turn them into dead letters is done at most this often. */
 const expiryMsMin = 60_000
 
-/** The result of a validation. Null if the validation is left to the follow-up's batch, which retries it. */
+/** Null if the validation is left to the follow-up's batch, which retries it. */
 type Validation = ValidatedCommand | FollowUpFailure | null
 
 const crashFailure: FollowUpFailure = { code: 'handler-died', message: "The app's process exited while it was checking this input." }
@@ -45,14 +45,12 @@ export interface LoaderDependencies {
 }
 
 export class FollowUpLoader {
-  /** The time at which the postponed follow-ups are read again. */
   revisitAt = Number.POSITIVE_INFINITY
   readonly #dependencies: LoaderDependencies
   readonly #startedAt: number
   readonly #warnedCommands = new Set<string>()
   readonly #refusedKeys = new Set<string>()
   readonly #refusedCommands = new Set<string>()
-  /** True if a follow-up has been postponed because of its command or its input. */
   #hasInvalid = false
   #revisitMs = revisitMsMin
   #revisitedAt = Number.NEGATIVE_INFINITY

@@ -16,10 +16,7 @@ import { validateInputAndCaller } from '../admission/validate.ts'
 import { originOf } from '../failures/error-origin.ts'
 import { failureOf } from '../failures/retry-policy.ts'
 
-/**
- * Calls `perform` with its timeout, and returns how the call has ended. Never rejects. `replacement` is called instead
- * of the command's own function.
- */
+/** Applies the timeout, and never rejects. `replacement` is called instead of the command's own function. */
 export async function callPerform(
   { commands, options }: Pick<Definition, 'commands' | 'options'>,
   call: PerformCall,
@@ -89,7 +86,7 @@ export async function callPerform(
   }
 }
 
-/** Describes what `perform` has thrown. `fetch` reports every network error as "fetch failed", and gives the reason as the cause. */
+/** `fetch` reports every network error as "fetch failed", and gives the reason as the cause. */
 function performError(error: unknown): HeadraceError {
   const cause = fieldOf(error, 'cause')
   if (cause !== undefined && nextAttemptOf(error) !== undefined) return performError(cause)

@@ -28,16 +28,16 @@ import { type DueFollowUp, sizeOf } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { callPerform } from './perform-call.ts'
 
-/** How long a call is retried if its command sets no number of attempts, in milliseconds. Time without an owner does not count. */
+/** How long a call is retried if its command sets no number of attempts. Time without an owner does not count. */
 const retryingMsMax = 86_400_000
 /**
  * If `perform` runs in the owner's own process, the call itself may be what ends that process. After this many
  * consecutive calls without a recorded end, each further one then counts as a failure.
  */
 const startsMax = 5
-/** The longest delay that `perform` can ask for, in milliseconds. */
+/** The longest delay that `perform` can ask for. */
 const askedDelayMsMax = 30 * 86_400_000
-/** Code in the owner's own process cannot be ended. A call that has timed out there loses its slot after this long, in milliseconds. */
+/** Code in the owner's own process cannot be ended. A call that has timed out there loses its slot after this long. */
 const overrunMsMax = 3_600_000
 /** The parts of `stopTimeoutMs` for which an owner waits for its calls: until it aborts them, and afterwards. The rest is for the handover. */
 const windDownShare = 0.8
@@ -57,7 +57,6 @@ export interface PerformsDependencies {
   readonly wake: () => void
 }
 
-/** A call of `perform` that has returned or failed. */
 export interface EndedCall {
   readonly command: string
   readonly tenant: string
@@ -78,7 +77,6 @@ export class Performs {
   readonly #dependencies: PerformsDependencies
   readonly #limiters = new Map<string, CallLimiter>()
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
-  /** The number of calls whose end is still awaited. */
   #awaited = 0
   /** The batches that are not visible in every database yet, each with the positions of its commands. */
   readonly #unfinished = new Map<ReadonlySet<number>, Promise<void>>()
@@ -104,7 +102,6 @@ export class Performs {
     return [...this.#limiters].map(([command, { slotsTaken }]) => ({ command, calls: slotsTaken }))
   }
 
-  /** The times from which the rate limits allow the next calls. */
   get nextStartTimes(): number[] {
     return [...this.#limiters].flatMap(([name, { nextStartAt }]) =>
       this.#dependencies.loaded.queuePairOf(name).size > 0 ? [nextStartAt] : [],

@@ -17,7 +17,6 @@ import type { LoadedFollowUps } from './loaded-follow-ups.ts'
 
 export const isPlaceholder = ({ placeholderOf }: Entry): boolean => placeholderOf !== undefined
 
-/** Returns true if a row is ready to be applied, and a placeholder waits for it. */
 export const isForPlaceholder = ({ keepsPlace, lane }: StoredFollowUp): boolean => keepsPlace === true && lane === applyLane
 
 /** Turns the rows that lack their placeholders into ordinary rows. */

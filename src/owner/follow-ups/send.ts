@@ -24,19 +24,18 @@ const nameBytesMax = 512
 const linksMax = 1_000
 const delayYearsMax = 100
 const delayMsMax = delayYearsMax * 365.25 * 86_400_000
-/** The approximate stored size of a follow-up without its input, its caller and its name, in bytes. */
+/** The approximate stored size of a follow-up without its input, its caller and its name. */
 const overheadBytes = 300
 /** A time with a UTC offset. Without the offset, the time would depend on the time zone of the node. */
 const isoTimePattern = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)? ?(Z|[+-]\d\d(:?\d\d)?)$/i
 
-/** A follow-up that is about to be stored. It gets its number when its commit is prepared. */
+/** A follow-up gets its number when its commit is prepared. */
 export interface NewFollowUp {
   readonly row: Omit<StoredFollowUp, 'number'>
   /** The result of the validation, which saves a second one if the follow-up is applied straight away. */
   checked: ValidatedCommand | null
 }
 
-/** What one command sends and cancels. */
 export interface Sends {
   readonly followUps: readonly NewFollowUp[]
   /** The names to remove in this partition. A cancel for another routing value is among the follow-ups. */
@@ -53,11 +52,9 @@ export interface SendContext {
   readonly now: number
   /** The conversion ends early once the size exceeds this number of bytes. */
   readonly bytesMax: number
-  /** Called before the schemas of each follow-up run. */
   readonly beforeValidation: (command: AnyCommand) => void
 }
 
-/** Returns the lane in which a follow-up of this command waits. */
 export const laneOf = ({ name, perform }: AnyCommand, performed?: string): string =>
   perform === undefined || performed !== undefined ? applyLane : name
 
@@ -194,7 +191,6 @@ const cycleFailure = ({ name }: AnyCommand): FollowUpFailure => ({
   message: `Command '${name}' was sent after ${linksMax} consecutive follow-ups without a delay. End the cycle, or give one of its follow-ups an afterMs.`,
 })
 
-/** Returns true if the value can be the name of a follow-up. */
 export const isFollowUpName = (name: unknown): name is string =>
   typeof name === 'string' && name !== '' && Buffer.byteLength(name) <= nameBytesMax && isStorable(name)
 

@@ -18,9 +18,8 @@ import { LiveSchemas, schemaFreshMs } from './live-schemas.ts'
 import { liveTablesOf } from './live-tables.ts'
 import { columnTagOf, type Tag, tableTagOf, tagsPerKeyMax } from './tags.ts'
 
-/** The first batch on a database, and the first after a pause, waits this long for the schemas. In milliseconds. */
+/** The first batch on a database, and the first after a pause, waits this long for the schemas. */
 const firstWaitMsMax = 2_000
-/** The delay before a schema that could not be read is tried again, in milliseconds. */
 const retryMs = 5_000
 
 export interface LiveTable {

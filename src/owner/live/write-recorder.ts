@@ -23,7 +23,6 @@ interface CoveredColumn {
   readonly values: Set<Tag>
 }
 
-/** Records the writes of one attempt of a batch. */
 export class WriteRecorder {
   readonly #knowledge: TableKnowledge
   /** By the table's tag. */
@@ -83,7 +82,6 @@ export class WriteRecorder {
         }
   }
 
-  /** Returns the keys that carry the change. */
   keys(): string[] {
     const change: Change = { tables: new Map(), values: new Set() }
     for (const [table, columns] of this.#written) {

@@ -54,10 +54,7 @@ export class QueryService implements QuerySource {
   readonly #checks: Semaphore
   readonly #lifetime = new Lifetime()
 
-  /**
-   * `waitUntilFresh` returns a promise that resolves when the cache has dropped the results that other nodes
-   * invalidated. It returns null if there is nothing to wait for.
-   */
+  /** `waitUntilFresh` resolves when the cache has dropped what other nodes invalidated, or returns null if it need not wait. */
   constructor(
     { name, queries, options }: Pick<Definition, 'name' | 'queries' | 'options'>,
     loader: QueryLoader,
@@ -106,9 +103,9 @@ export class QueryService implements QuerySource {
         `Query '${name}' is not live and has no key, so Headrace cannot know when its result changes. Add live: true. If the query uses SQL, add key: (input) => '…', and list that key in invalidates of the commands that change the result.`,
       )
     const timeoutMs = this.#timeoutOf(query)
-    // Validate the caller here, because the result under a key is served to every caller that passes validation.
-    // Await the validation only if it returns a promise. The supervising process can detect a hanging validation only during the
-    // synchronous part of this call, which an `await` would end.
+    // Validate the caller here, because the result under a key is served to every caller that passes validation. Await
+    // only a promise, because the supervisor can detect a hanging validation only during the synchronous part of this
+    // call.
     const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
     if (validatedCaller instanceof Promise) onWait?.()
     const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
@@ -182,7 +179,7 @@ export class QueryService implements QuerySource {
     return result
   }
 
-  /** Drops all cached results. Use this when it is unknown which results are stale. */
+  /** Use this when it is unknown which results are stale. */
   clear(): Promise<void> {
     for (const listener of this.#listeners) listener(null)
     return this.#cache.clear()

@@ -1,7 +1,7 @@
 /**
- * Applies a segment (a group of commands from one batch) whose commands declare `tables`. The commands run together if
- * possible (speculative-executor.ts), and otherwise one at a time under a savepoint (unbatched-access.ts). If a segment cannot be
- * applied as a whole, its parts are returned to the batch's list of segments.
+ * Applies a segment whose commands declare `tables`. The commands run together if possible (speculative-executor.ts),
+ * and otherwise one at a time under a savepoint (unbatched-access.ts). If a segment cannot be applied as a whole, its
+ * parts are returned to the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { isRefusedStatement, violationOf } from '../../databases/failure-contract.ts'
@@ -85,7 +85,7 @@ const definitionOf = ({ definition }: Command): AnyCommand => definition as AnyC
 const handlerOf = (command: Command): ((context: object) => Promise<Decision> | Decision) =>
   (definitionOf(command).handlers as RunHandler<unknown, Handles, Decision>).run as never
 
-/** Schedules these segments (groups of the batch's commands) to run next, in the given order. */
+/** Makes these segments run next, in the given order. */
 function requeue({ remainingSegments }: AttemptState, segments: readonly (readonly Command[])[]): void {
   for (const segment of segments.toReversed()) remainingSegments.push(segment)
 }
@@ -106,7 +106,7 @@ function beginTimes({ remainingSegments, violations }: AttemptState, commands: r
   if (layout.hasGuardedTimes) violations.expectRefusal(commands, 'time')
 }
 
-/** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */
+/** All of the commands must have the same name. */
 async function applyAlone(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): Promise<void> {
   const [first] = commands as [Command]
   const handler = handlerOf(first)
@@ -137,7 +137,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
       for (const times of layout.insertTimes) times.recordAccepted()
     },
   })
-  // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
+  // A command must not be blamed for a failure that an outdated schema caused.
   if (batch.failure === null) await layout.verify()
 }
 
@@ -167,10 +167,7 @@ async function endsWithoutWrites(attempt: AttemptState, command: Command, layout
   return hasEnded
 }
 
-/**
- * Applies the table commands together, like `applyTogether`, but under a savepoint. If the database refuses a write,
- * the commands are rerun in smaller groups until the violating command is isolated.
- */
+/** Like `applyTogether`, but under a savepoint. After a refused write, reruns smaller groups until the violation is isolated. */
 async function applyOrUndo(
   attempt: AttemptState,
   commands: readonly Command[],
@@ -209,10 +206,7 @@ async function applyOrUndo(
   }
 }
 
-/**
- * Applies the commands with shared reads and writes. If `mayDefer` is true and no other group of commands follows in
- * the batch, the last writes are sent together with the commit.
- */
+/** If `mayDefer` is true and no other segment follows, the last writes are sent together with the commit. */
 async function applyTogether(
   attempt: AttemptState,
   commands: readonly Command[],
@@ -231,10 +225,9 @@ async function applyTogether(
     batch.pipelineCalls(() => Promise.all([executor.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
-  // `verify` checks the table definitions, and fails if a table was altered. That is not a failure of a handler, so its error is
-  // rethrown unchanged.
+  // An altered table is not a failure of a handler, so the error of `verify` is rethrown unchanged.
   const finish = () => Promise.all([executor.flush(), Promise.allSettled([layout.verify()])])
-  // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
+  // The writes get the same timeout as if they were sent with the commit.
   const [, [verified]] = await host.roundTrip(finish, Math.max(host.timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
   try {
@@ -282,8 +275,7 @@ function settle(attempt: AttemptState, command: Command, run: SpeculativeRun): b
   try {
     const decision = validateDecision(command.entry.command, run.result() as Decision)
     recordDecision(attempt, command, run.submitted as Submitted<unknown>, decision)
-    // Check again whether the command needs a fallback. The handler's result may contain a row with a column value that only the
-    // database knows. This is detected only when the result is serialized.
+    // The result may contain a value that only the database knows, which shows only when the result is serialized.
     run.isSettled = run.fallback === null
     if (run.isSettled) return decision.accepted
   } catch (error) {

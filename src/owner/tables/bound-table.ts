@@ -1,4 +1,4 @@
-/** A declared table, as one group of commands uses it. `bound-tables.ts` creates these objects. */
+/** A declared table, as one segment uses it. `bound-tables.ts` creates these objects. */
 import type { Database } from '../../databases/contract.ts'
 import type { TableCatalog, TableSchema } from '../../databases/table-contract.ts'
 import type { Fallback } from '../batch/cost-accounting.ts'
@@ -6,7 +6,7 @@ import type { RelatedChange } from './cascades.ts'
 import type { InsertTimes } from './insert-times.ts'
 
 export interface BoundTable {
-  /** Identifies the database, the table and the key, also across groups of commands. */
+  /** Identifies the database, the table and the key, also across segments. */
   readonly id: string
   readonly databaseName: string
   database: Database
@@ -17,7 +17,7 @@ export interface BoundTable {
   readonly key: readonly string[]
   /** Empty if the table has none. See `id-column.ts`. */
   readonly idColumn: string
-  /** True if any of the table commands that are applied together may write to the table. Then reads lock their rows. */
+  /** True if any command of the segment may write to the table. Then reads lock their rows. */
   readonly isWritable: boolean
   /** True if the database itself keeps a transaction from missing or overwriting the rows that another transaction inserts. */
   readonly isSerializable: boolean
@@ -27,14 +27,11 @@ export interface BoundTable {
   spansDatabases: boolean
   /** The columns that the database may set in any write. */
   readonly computed: readonly string[]
-  /**
-   * Set if every write to this table may have side effects on any row of any table. The value is the reason for the
-   * resulting fallback. Null if there are no such side effects.
-   */
+  /** Set if every write to this table may have side effects on any row of any table. */
   anyWriteFallback: Fallback | null
   /** Returns the fallback that the change needs if it cascades, or null. */
   cascadeFallback: (change: RelatedChange) => Fallback | null
-  /** The foreign keys in which this table is the child, the parent or both. Covers only the tables that this group of commands declares. */
+  /** The foreign keys between this table and the segment's tables, as child, as parent or as both. */
   readonly links: ForeignKeyLink[]
   /** The columns whose default advances a sequence that another of these tables uses too. */
   readonly sharedSequenceColumns: string[]

@@ -1,7 +1,7 @@
 /**
- * Binds each declared table to its database and schema, for one group of table commands from a batch. All declarations
- * of a table with the same key columns share one `BoundTable`, and therefore one row cache. A later group with the same
- * commands takes over the tables, once nothing of the earlier group can use them any more.
+ * Binds each declared table to its database and schema, for one segment. All declarations of a table with the same key
+ * columns share one `BoundTable`, and therefore one row cache. A later segment with the same commands takes over the
+ * tables, once nothing of the earlier segment can use them any more.
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
@@ -36,11 +36,10 @@ export class BoundTables {
   readonly hasGuardedTimes: boolean
   /** True if a trigger may insert a row that gets an id from `nextId`. See `reserved-ids.ts`. */
   readonly triggerMayTakeId: boolean
-  /** Set if one of the tables keeps the commands from being batched at all. */
   readonly #unbatchedFallback: Fallback | null
   readonly #tables: readonly BoundTable[]
   readonly #byDatabase: readonly { readonly tables: readonly [BoundTable, ...BoundTable[]]; readonly schemas: readonly TableSchema[] }[]
-  /** The table bindings of each command, or the error if one of the command's tables is declared incorrectly. */
+  /** A command with a misdeclared table has its error here. */
   readonly #bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>
 
   private constructor(tables: readonly BoundTable[], bindings: ReadonlyMap<AnyCommand, readonly Binding[] | HeadraceError>) {
@@ -130,8 +129,8 @@ export class BoundTables {
   }
 
   /**
-   * Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the last statement
-   * of the segment (the group of commands that share these tables).
+   * Rejects with 'sql-conflict' if a table has been altered since its schema was read. Call it after the segment's last
+   * statement.
    */
   verify(): Promise<unknown> {
     return Promise.all(
@@ -168,8 +167,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
       ({ schema, declared }) => schema.readsOtherRows === true && declared.options.triggersSet === undefined,
     )
     for (const ofTable of groupBy(ofDatabase, ({ schema }) => schema.identity).values()) {
-      // A table declaration without key columns allows only inserts, so it can share the row cache of any other declaration of
-      // the same table.
+      // A declaration without key columns allows only inserts, so it can share the row cache of any other declaration.
       const anyKey = ofTable.find(({ declared }) => declared.keyColumns.length > 0)?.declared.keyColumns ?? []
       const isWritten = ofTable.some(({ declared }) => declared.options.readOnly !== true)
       // A locking read sees only the rows that the policies let the account update. So it cannot serve a `readOnly` declaration.
@@ -239,10 +237,7 @@ function boundTable(same: readonly [DescribedTable, ...DescribedTable[]], key: r
   }
 }
 
-/**
- * Links child tables to their parents by table name, ignoring the database schema. A false link is harmless, because it
- * only prevents some writes from being reordered.
- */
+/** Links by table name, ignoring the database schema. A false link only prevents some writes from being reordered. */
 function linkForeignKeys(tables: readonly BoundTable[]): void {
   for (const child of tables) {
     for (const { parent: name, columns, parentColumns } of child.schema.foreignKeys) {
@@ -270,10 +265,7 @@ export function idOf({ schema }: BoundTable, columns: readonly string[], row: Pr
   return id
 }
 
-/**
- * Returns a string that two rows share if and only if they have literally the same values in these columns. The string
- * never equals a row id from `idOf`, which compares values as the database does.
- */
+/** Two rows share this string if and only if their values are literally the same. It never equals a result of `idOf`. */
 export function spellingOf(columns: readonly string[], row: Row): string {
   const parts = columns.map((name) => [name, typeof row[name], textOf(row[name])])
   return `${'\0'.repeat(columns.length)}${JSON.stringify(parts)}`
@@ -295,8 +287,7 @@ function textOf(value: unknown): string {
 
 export function foldedValue(column: ColumnSchema | undefined, value: Predicted | undefined): string | null {
   if (column === undefined || value === undefined || value === null || value === unknown) return null
-  // Also return null if the key value violates a constraint of its column, so that the row is not cached. Otherwise the row cache
-  // would hold a row whose key is unknown.
+  // A key that violates a constraint of its column has no id. Otherwise the cache would hold a row whose key is unknown.
   const stored = column.store(value)
   return stored === unknown || stored === null ? null : column.type.fold(stored)
 }

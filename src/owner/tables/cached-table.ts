@@ -23,12 +23,12 @@ interface ReservedId {
 }
 
 export class CachedTable {
-  /** The cached rows, keyed by row id. Null means that the row is known not to exist. */
+  /** By row id. Null means that the row is known not to exist. */
   readonly rows = new Map<string, PredictedRow | null>()
   readonly selections: CachedSelections
   /** The results of `get` for keys that only the database can compare, by the text of the lookup. Any write to the table clears them. */
   readonly verbatim = new Map<string, { readonly found: Row | null; readonly readAt: number }>()
-  /** The row id that was reserved for each `nextId` call of a handler, keyed by the call's `Lookup.id`, in the order of the commands. */
+  /** The id for each call of `nextId`, by the call's `Lookup.id`, in the order of the commands. */
   readonly ids = new Map<string, ReservedId>()
   requested: Lookup[] = []
   /** True once the rows of a shared statement could not be matched to their keys. Each `get` then has its own statement. */
@@ -56,7 +56,7 @@ export class CachedTable {
     this.selections = new CachedSelections(table)
   }
 
-  /** Returns the cached result of a lookup, or undefined if the rows must first be read from the database. */
+  /** Returns undefined if the rows must first be read from the database. */
   peek(lookup: Lookup): LookupResult | undefined {
     const { kind, id, filter } = lookup
     if (filter !== null) return this.selections.peek(filter)?.found

@@ -54,7 +54,6 @@ export class InsertTimes {
   #commandOffsetUs: number | null = null
   #floorUs = 0
   #floorAtBeginUs = 0
-  /** The offset of the next row. */
   #offsetUs = 0
   #stepUs = 1
   /** Null if the times may run ahead of the clock. */

@@ -18,7 +18,6 @@ interface SortedTable {
 
 type Comparable = null | number | bigint | string | Uint8Array
 
-/** Returns the rows in the order of their keys. */
 export function sortByKey<R extends PredictedRow>(rows: R[], { key, schema }: SortedTable): R[] {
   if (rows.length < 2) return rows
   const columns = key.map((name) =>

@@ -17,16 +17,13 @@ export interface Lookup extends ReadCall {
   readonly after: number
 }
 
-/** The result of a lookup: a row or null for 'get', a list of rows for 'find', and a number for 'count' and 'id'. */
+/** A row or null for 'get', a list of rows for 'find', and a number for 'count' and 'id'. */
 export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
 export const isSameResult = (a: LookupResult | undefined, b: LookupResult): boolean =>
   a === b || (Array.isArray(a) && Array.isArray(b) && a.length === b.length && a.every((row, index) => row === b[index]))
 
-/**
- * Each call of `nextId` reserves a row id, which is stored in the row cache. Returns the cache key for the nth call
- * of the command with this index in its segment.
- */
+/** Returns the cache key for the nth call of `nextId` by the command with this index in its segment. */
 export const reservationOf = (index: number, nth: number): string => `${index} ${nth}`
 
 /** Sorts the results of `reservationOf` by command, and then by call. */

@@ -95,7 +95,6 @@ class KnownRows {
   }
 }
 
-/** Tracks which rows one run of a handler has locked, and which rows it has found missing. */
 export class MissingRows {
   /** The number of reads that have returned locked rows. */
   lockCount = 0

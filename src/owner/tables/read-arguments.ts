@@ -5,7 +5,6 @@ import type { NonNull } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { describeType, typeTagOf } from '../../std/options/arguments.ts'
 
-/** The maximum number of rows that one `find` may return. */
 export const findRowsMax = 10_000
 const listValuesMax = 1_000
 

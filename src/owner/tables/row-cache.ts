@@ -1,7 +1,7 @@
 /**
- * Caches the rows that one segment (a group of commands within a batch) uses, including the changes of the commands
- * accepted so far. The cache predicts the effect of each accepted write, and evicts rows if it cannot. A *wave* is one
- * round trip that sends the pending writes and reads all requested rows.
+ * Caches the rows that one segment uses, including the changes of the commands accepted so far. The cache predicts the
+ * effect of each accepted write, and evicts rows if it cannot. A *wave* is one round trip that sends the pending writes
+ * and reads all requested rows.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
@@ -23,14 +23,10 @@ import { type Change, changeOf } from './selection-results.ts'
 import { idSourceOf, idSourcesAdvancedBy } from './shared-sequences.ts'
 import { WriteBuffer } from './write-buffer.ts'
 
-/**
- * The maximum number of rows that one segment (a group of table commands that are applied together) may read. A batch
- * that needs more rows is split.
- */
+/** A batch whose segment needs more rows is split. */
 const segmentRowsMax = 250_000
 
 export class RowCache {
-  /** The reason for the most recent eviction from the cache. */
   lastEvictionReason: Fallback | null = null
   writeCount = 0
   /** True once the first runs have ended. See `CachedSelections.plan`. */
@@ -48,7 +44,7 @@ export class RowCache {
     this.#awaitPrepared = awaitPrepared
   }
 
-  /** Returns the cached result of a row lookup, or undefined if the rows must first be read from the database. */
+  /** Returns undefined if the rows must first be read from the database. */
   peek(lookup: Lookup): LookupResult | undefined {
     return this.#cacheFor(lookup).peek(lookup)
   }
@@ -58,7 +54,7 @@ export class RowCache {
     return this.#cacheOf(lookup.table).lockWaveOf(lookup, found)
   }
 
-  /** Adds the lookup to the next database round trip, unless its result is cached and fresh, in which case it returns true. */
+  /** Adds the lookup to the next wave, unless its result is cached and fresh, in which case it returns true. */
   request(lookup: Lookup): boolean {
     const cache = this.#cacheFor(lookup)
     if (cache.isFresh(lookup)) return true
@@ -76,7 +72,6 @@ export class RowCache {
     return this.#cacheOf(idSourceOf(table)).commandOf(row[table.idColumn]) === index
   }
 
-  /** Returns the cached row with this id, or undefined. */
   rowOf(table: BoundTable, id: string): PredictedRow | undefined {
     return this.#cacheOf(table).rows.get(id) ?? undefined
   }
@@ -89,10 +84,7 @@ export class RowCache {
     for (const cache of this.#tables.values()) if (cache.requested.length > 0) cache.requested = []
   }
 
-  /**
-   * Sends the pending writes and reads the requested rows in one round trip. Some lookups may need another round trip.
-   * Do not call `commit` until the promise has settled.
-   */
+  /** Runs one wave. Some lookups may need another wave. Do not call `commit` until the promise has settled. */
   async load(): Promise<void> {
     this.waves += 1
     const writes = this.#writeBuffer.send()
@@ -121,7 +113,7 @@ export class RowCache {
     }
     this.#prefetched.clear()
     for (const [table, lookups] of reservations) reads.push(this.#reserve(table, lookups))
-    // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
+    // A failed statement must leave nothing in the cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
     for (const store of stores) this.#rowsRead += store()
     if (this.#awaitPrepared !== null) this.#writeBuffer.addBarrier(this.#awaitPrepared)
@@ -134,15 +126,14 @@ export class RowCache {
     this.#writeBuffer.addBarrier(action)
   }
 
-  /** Sends the statements for all buffered writes that have not been sent to the database yet. */
   flush(): Promise<unknown> {
     return Promise.all(this.#writeBuffer.send())
   }
 
   /**
-   * Applies the writes of an accepted command to the row cache, and adds them to the writes that will be sent to the
-   * database. `index` is the place of the command in its segment. If `keepsOrder` is true, a write that `mustFollowLocks` overtakes no earlier one.
-   * `onWrite` gets each write with its row, as far as that is known.
+   * Applies the writes of an accepted command to the cache, and buffers them. `index` is the place of the command in
+   * its segment. If `keepsOrder` is true, a write that `mustFollowLocks` overtakes no earlier one. `onWrite` gets each
+   * write with its row, as far as that is known.
    */
   commit(writes: readonly Write[], index: number, keepsOrder: boolean, onWrite?: WriteListener): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
@@ -211,7 +202,7 @@ export class RowCache {
     else this.#writeBuffer.push(method === 'add' && after !== null ? asUpdate(write, after) : write, before)
   }
 
-  /** Evicts the cached rows that contain a value that only the database can compute, so that the next round trip reads them again. */
+  /** Evicts the rows with a value that only the database can compute, so that the next wave reads them again. */
   evictUnknown(): void {
     for (const cache of this.#tables.values()) for (const [id, row] of cache.rows) if (hasUnknown(row)) cache.evict(id)
   }

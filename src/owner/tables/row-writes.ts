@@ -1,6 +1,8 @@
 /**
  * Represents a single write by a table command's handler. Predicts the effect of the write on its row, and sends writes
  * to the database.
+ *
+ * A *shape* is what all writes in one statement share: table, method and columns.
  */
 import type { InternalSelectOptions, ReadDatabase, Row, SqlValue } from '../../databases/contract.ts'
 import { bufferedRows } from '../../databases/sql/database-method-calls.ts'
@@ -13,10 +15,7 @@ import { recordStandIns, standInsOf } from './stand-ins.ts'
 
 export type WriteMethod = 'insert' | 'update' | 'add' | 'upsert' | 'delete'
 
-/**
- * The properties that all writes in one SQL statement share: table, method and columns. Among table commands that are
- * applied together, writes with the same shape share one `WriteShape` object.
- */
+/** Within a segment, writes with the same shape share one object. */
 export interface WriteShape {
   readonly table: BoundTable
   readonly method: WriteMethod
@@ -30,11 +29,11 @@ export interface WriteShape {
   readonly createsRows: boolean
   /** True if the write deletes a row, or changes a column that is `isRelated` or `isIndexed`. */
   readonly isRelated: boolean
-  /** Non-null if the write has side effects that may change any row of any table. The value is the reason for the resulting fallback. */
+  /** Set if the write has side effects that may change any row of any table. */
   readonly sideEffectFallback: Fallback | null
   /** True if the write needs a statement of its own, in its original place, because a trigger may notice the order. */
   readonly keepsPlace: boolean
-  /** True if the write may be merged with other writes to its row, because the database does not need to see each intermediate version. */
+  /** True if the database does not need to see each intermediate version of the row. */
   readonly isMergeable: boolean
   /** See `missing-rows.ts`. */
   readonly isTrial: boolean
@@ -47,9 +46,9 @@ export const sentTrials = new WeakMap<object, { readonly table: BoundTable; read
 
 export interface Write {
   readonly shape: WriteShape
-  /** The column values to write, including the key columns. */
+  /** Includes the key columns. */
   readonly values: Row
-  /** The row's key, encoded as a string by `idOf`. */
+  /** See `idOf`. */
   readonly id: string | null
   /** True if the key is one column, and its option `default` has made up a random uuid. */
   readonly hasRandomKey?: boolean
@@ -58,18 +57,12 @@ export interface Write {
 /** `before` is the locked row, null if the row is certain to be missing, and otherwise undefined. */
 export type WriteListener = (write: Write, before?: PredictedRow | null) => void
 
-/**
- * Caches each table's write shapes (combinations of a write method and columns) with the arguments that created them. A
- * table has few shapes, so comparing the arguments is faster than building a lookup key.
- */
+/** A table has few shapes, so comparing the arguments that created them is faster than building a lookup key. */
 const shapes = new WeakMap<BoundTable, { shape: WriteShape; names: readonly string[]; add: readonly string[] }[]>()
 const shapesMax = 256
 const none: readonly string[] = []
 
-/**
- * Returns the shared `WriteShape` (table, method and columns) for a write to the columns `names`. `add` and
- * `insertOnly` are the options of an upsert.
- */
+/** `add` and `insertOnly` are the options of an upsert. */
 export function shapeOf(table: BoundTable, method: WriteMethod, names: readonly string[], add = none, insertOnly = none): WriteShape {
   const known = shapes.get(table) ?? []
   for (const each of known) {
@@ -139,7 +132,7 @@ export function afterSideEffects(write: Write, earlier: Fallback | null): Write 
   return { ...write, shape: { ...write.shape, sideEffectFallback: earlier, keepsPlace: true, isMergeable: false } }
 }
 
-/** Predicts the row's contents after the write. Returns null if the row does not exist afterwards. */
+/** Returns null if the row does not exist after the write. */
 export function rowAfter(write: Write, before: PredictedRow | null): PredictedRow | null {
   const { shape, values } = write
   const { table, method } = shape
@@ -183,7 +176,6 @@ function sumOf(column: ColumnSchema, value: Predicted | undefined, amount: NonNu
   return stored === unknown ? unknown : column.store(arithmetic.sum(stored, term))
 }
 
-/** Returns true if the database is certain to accept every value of the write. */
 export function isCertain(write: Write): boolean {
   const { values } = write
   const { method, columns, added } = write.shape
@@ -191,11 +183,7 @@ export function isCertain(write: Write): boolean {
   return added.every(isAmount) && (method === 'add' || columns.every((column) => storedIn(column, write) !== unknown))
 }
 
-/**
- * Merges two writes to the same row into one equivalent write. Returns null if no single write has the same effect. For
- * both writes, the database must be certain to accept the values (`isCertain`), and must not need to see each version
- * of the row (`isMergeable`).
- */
+/** Returns null if no single write has the same effect. Both writes must be to the same row, `isCertain` and `isMergeable`. */
 export function mergeWrites(earlier: Write, later: Write): Write | null {
   const { shape, id } = later
   if (shape.method === 'update' && earlier.shape.method === 'update') {
@@ -217,7 +205,7 @@ export function mergeWrites(earlier: Write, later: Write): Write | null {
   return { shape, values, id }
 }
 
-/** Sends writes that have the same shape to the database as one statement. For `isBuffered`, see `bufferedRows`. */
+/** Sends one statement. For `isBuffered`, see `bufferedRows`. */
 export function sendWrites(shape: WriteShape, given: readonly Row[], isBuffered = false): Promise<unknown> {
   const { table, method, createsRows, isTrial } = shape
   if (!createsRows) return send(shape, given, none, isBuffered)
@@ -297,7 +285,6 @@ export function lockRows({ database, schema, key }: BoundTable, keys: readonly R
   return database.selectIn(schema.name, ...asArguments(key, keys), options)
 }
 
-/** Converts rows to the column and value arguments that `selectIn` and `deleteIn` expect. */
 function asArguments(columns: readonly string[], rows: readonly Row[]): [string | readonly string[], SqlValue[] | SqlValue[][]] {
   const [only] = columns
   if (only !== undefined && columns.length === 1) return [only, rows.map((row) => row[only] as SqlValue)]

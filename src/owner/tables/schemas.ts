@@ -1,7 +1,6 @@
 /**
  * Reads and caches the schemas of an app's declared tables. Another program may alter a table at any time, so `verify`
- * checks the schemas after every segment (a group of table commands that are applied together). The schemas are read
- * again after a segment has failed.
+ * checks the schemas after every segment. The schemas are read again after a segment has failed.
  */
 import type { Definition } from '../../app/definition.ts'
 import { liveTablesOf } from '../live/live-tables.ts'
@@ -22,10 +21,7 @@ export class TableSchemas {
   readonly #anyRoleCache = new Map<DeclaredTable, TableSchema>()
   readonly #insertTimes = new Map<string, InsertTimes>()
 
-  /**
-   * Tables are resolved against the handles in `databases`, because a test app replaces the database handles that the
-   * tables were declared with.
-   */
+  /** Tables are resolved against `databases`, because a test app replaces the handles that they were declared with. */
   constructor(databases: readonly DatabaseHandle[]) {
     this.#handles = new Map(databases.map((handle) => [handle.name, handle]))
   }
@@ -121,7 +117,7 @@ function validateDeclaration(declared: DeclaredTable, schema: TableSchema | null
   return schema
 }
 
-/** Returns the end of an error message about a table that lacks a column, with a suggestion if a similar column exists. */
+/** Returns the end of an error message, with a suggestion if a similar column exists. */
 export function noSuchColumn({ columns }: TableSchema, column: string, property = column): string {
   const suggestion = nearestWord(column, [...columns.keys()])
   return `has no column ${JSON.stringify(column.slice(0, 80))}${property === column ? '' : ` for the property '${property}'`}${suggestion === null ? '.' : `; did you mean '${suggestion}'?`}`

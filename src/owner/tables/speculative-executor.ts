@@ -1,9 +1,9 @@
 /**
- * Applies a segment (a group of table commands from one batch) together, with the same results as if the commands ran
- * one at a time. Aria (Lu et al., VLDB 2020) and Block-STM use the same idea.
+ * Applies a segment of table commands together, with the same results as if the commands ran one at a time. Aria (Lu et
+ * al., VLDB 2020) and Block-STM use the same idea.
  *
  *   speculate  All handlers run concurrently against the row cache. Their reads share one statement per table
- *              in each wave. A wave is one round trip to the database.
+ *              in each wave.
  *   validate   In order, each command keeps its result if the rows that it read are unchanged. Otherwise it runs again,
  *              usually from memory, and is validated again. The writes of an accepted command go into the cache and
  *              its write buffer.
@@ -21,30 +21,20 @@ import { RowCache } from './row-cache.ts'
 import type { WriteListener } from './row-writes.ts'
 import { SpeculativeRun } from './speculative-run.ts'
 
-/**
- * Table commands that are applied together first run concurrently and speculatively. If a handler must be rerun and
- * then reads different rows, the remaining commands may run speculatively again. This is the maximum number of such
- * repeats per group of commands.
- */
+/** If a rerun reads different rows, the remaining commands may run speculatively again, this many times per segment. */
 const respeculationsMax = 2
 /** A command that has been rerun this many times without a valid result runs alone under a savepoint. */
 const rerunsMax = 4
 const dependentRead: Fallback = { reason: 'dependent-read', table: null, detail: null }
 /**
- * The limit on table calls plus found rows, summed over all handlers that run together. It bounds their memory use.
- * Handlers that exceed it are interrupted, and rerun one at a time.
+ * Bounds the memory of all handlers that run together: their table calls plus found rows. Handlers that exceed it are
+ * interrupted, and rerun one at a time.
  */
 const sharedWorkMax = 200_000
-/**
- * A segment (a group of table commands that are applied together) ends after this many writes or milliseconds. This
- * bounds its list of recorded writes, and the time for which its transaction is idle.
- */
+/** A segment ends at these limits, which bound its list of recorded writes, and the time for which its transaction is idle. */
 const segmentWritesMax = 200_000
 const segmentMsMax = 2_000
-/**
- * How long handlers may block the event loop while their reads are served from the row cache, in milliseconds. During
- * that time, they delay timers such as the node's heartbeat.
- */
+/** How long handlers whose reads are all cached may block the event loop, which delays timers such as the node's heartbeat. */
 const blockingMsMax = 50
 
 export interface SegmentHost {
@@ -53,17 +43,12 @@ export interface SegmentHost {
   /** The longest timeout of the commands. */
   readonly timeoutMs: number
   timeoutMsOf(command: Command): number
-  /** Calls the command's handler with the table objects of this speculative execution. */
   call(run: SpeculativeRun, signal: AbortSignal): unknown
   /** Called before a handler starts or continues. */
   heartbeat(): void
-  /** True if the command must wait for an earlier command of its key. */
   skips(command: Command): boolean
   mustRunAlone(command: Command, fallback: Fallback): void
-  /**
-   * Records the result of one execution of the command's handler, unless doing so shows that the command needs a
-   * fallback (`run.fallback`). Returns true if the handler has accepted the command.
-   */
+  /** Records the run's result, unless that reveals a fallback (`run.fallback`). Returns true if the handler has accepted. */
   settle(command: Command, run: SpeculativeRun): boolean
   writeListenerOf(command: Command): WriteListener | undefined
   /** Sends statements in one round trip, and waits for them until the timeout. */
@@ -86,8 +71,8 @@ export class SpeculativeExecutor {
   #earlyRuns: SpeculativeRun[] | null = null
   #awaitTurn: (() => Promise<void>) | null = null
   /**
-   * The abort controllers for command handlers, keyed by timeout. Handlers with the same timeout share a signal until
-   * it aborts, because creating a signal costs as much as running a handler whose rows are all cached.
+   * Handlers with the same timeout share a signal until it aborts, because creating a signal costs as much as running a
+   * handler whose rows are all cached.
    */
   #controllers = new Map<number, AbortController>()
   #respeculations = 0
@@ -107,10 +92,7 @@ export class SpeculativeExecutor {
     this.#awaitTurn = null
   }
 
-  /**
-   * Applies the table commands in order as one group (a segment), and returns how many were handled. The remaining
-   * commands must be applied in another segment.
-   */
+  /** Returns how many commands were handled. The remaining commands must be applied in another segment. */
   async apply(commands: readonly Command[]): Promise<number> {
     const host = this.host
     const endAt = performance.now() + segmentMsMax
@@ -123,7 +105,7 @@ export class SpeculativeExecutor {
       let run = runs[index] as SpeculativeRun
       runs[index] = null
       let tookOtherPath = false
-      // A handler that hit a time or work limit while it shared that limit with other commands' handlers is not blamed. It is rerun alone.
+      // A handler that hit a limit which it shared with other handlers is not blamed. It is rerun alone.
       let isValid = run.isCurrent && !(run.wasInterrupted && commands.length > 1)
       for (let reruns = 0; ; reruns++) {
         if (isValid && run.fallback === null && run.needsWave) {
@@ -167,10 +149,7 @@ export class SpeculativeExecutor {
     return this.cache.flush()
   }
 
-  /**
-   * Requests all rows that the previous execution of the command's handler read, so that the next round trip loads
-   * them. Returns the reason why some of these rows are not cached, or null if all are cached.
-   */
+  /** Requests all rows that the last run has read. Returns the reason why some of them are not cached, or null if all are. */
   #prepareRerun(last: SpeculativeRun, isValid: boolean): Fallback | null {
     if (isValid) this.cache.evictUnknown()
     if (last.requestReadsAgain()) return null
@@ -205,8 +184,7 @@ export class SpeculativeExecutor {
           for (const run of runnable) {
             if (!this.#resume(run)) continue
             resumed.push(run)
-            // Let this handler compute before the next handler resumes, so that heartbeats and the measured running time are
-            // attributed to the right command.
+            // Let this handler compute before the next one resumes, so that heartbeats and running time go to the right command.
             await nextMicrotask
             if (host.costs.charge([run]) < this.#yieldAt) continue
             await this.#awaitTurn?.()
@@ -243,8 +221,7 @@ export class SpeculativeExecutor {
           this.#awaitTurn = null
           continue
         }
-        // Do not start the handlers' timeouts during their first round trip to the database. That round trip also sends the
-        // writes of earlier commands, whose time must not count against these handlers.
+        // The first wave also sends the writes of earlier commands, whose time must not count against these handlers.
         if (!isWave || this.cache.waves > firstWave) stopTimers ??= this.#startTimers(runs)
         if (isWave) await this.#sendWave()
         else {

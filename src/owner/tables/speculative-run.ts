@@ -1,7 +1,7 @@
 /**
- * One execution of one table command's handler against the row cache. The execution buffers its writes privately, and
- * records its reads. Its result is used only if the rows that it read are still unchanged when the results are checked
- * in command order.
+ * A *run* is one execution of one table command's handler against the row cache. The run buffers its writes privately,
+ * and records its reads. Its result is used only if the rows that it read are still unchanged when the results are
+ * checked in command order.
  *
  * Reads are resolved in rounds. Once the handler is idle, all pending reads are resolved together, in the order of the
  * calls. The handler's steps therefore interleave in the same way whether its rows come from memory or from the
@@ -35,7 +35,7 @@ interface Read {
   readonly lookup: Lookup
   /** The limit that the handler has passed to `find`. */
   readonly limit: number
-  /** How many table writes the command's handler had made before this read. */
+  /** The number of the run's writes before this read. */
   readonly writeCount: number
   readonly lockCount: number
   /** Set to null once the read is resolved, so that the handler's copies of the rows can be freed. */
@@ -46,22 +46,22 @@ interface Read {
 export class SpeculativeRun extends TableAccess {
   readonly command: Command
   readonly entry: Command['entry']
-  /** The command as it was passed to the handler. Null until the handler has been called. */
+  /** Null until the handler has been called. */
   submitted: Submitted<unknown> | null = null
   readonly reads: Read[] = []
   writes: Write[] = []
-  /** Set if the handler needs a value that only the database knows. The result of this execution of the handler is then discarded. */
+  /** Set if the handler needs a value that only the database knows. The run's result is then discarded. */
   fallback: Fallback | null = null
-  /** True once the result of this execution of the handler has been recorded. */
+  /** True once the run's result has been recorded. */
   isSettled = false
-  /** True if the handler timed out, or if the handlers that started together exceeded their shared limit on table calls and rows found. */
+  /** True if the handler timed out, or if the shared `budget` ran out. */
   wasInterrupted = false
   /** The place of the command in its segment. */
   readonly #index: number
   readonly #budget: { work: number }
   readonly #cache: RowCache
   readonly #wake: () => void
-  /** The number of the handler's reads that have been resolved. All reads from this index onwards are pending. */
+  /** All reads from this index onwards are pending. */
   #resolvedCount = 0
   /** The last wave that locked a row which the handler has received. */
   #lockWave = 0
@@ -77,10 +77,7 @@ export class SpeculativeRun extends TableAccess {
   #result: unknown
   #hasFailed = false
 
-  /**
-   * `budget` limits the total work of the table reads and writes of all handlers that start together. `wake` is called
-   * when this handler ends or starts a read.
-   */
+  /** All handlers that start together share `budget`. `wake` is called when this handler ends or starts a read. */
   constructor(command: Command, index: number, cache: RowCache, budget: { work: number }, wake: () => void) {
     super(new MissingRows(false))
     this.#index = index
@@ -116,17 +113,14 @@ export class SpeculativeRun extends TableAccess {
     return this.#result
   }
 
-  /** Asks the row cache again for all rows that this execution of the handler has read. Returns true if all of them are cached. */
+  /** Returns true if all rows that this run has read are cached. */
   requestReadsAgain(): boolean {
     let isCached = true
     for (const { lookup } of this.reads.slice(0, this.#realReadCount)) isCached = this.#cache.request(lookup) && isCached
     return isCached
   }
 
-  /**
-   * Resolves the handler's pending reads from the row cache and returns true. If rows are missing, asks the cache to
-   * fetch them and returns false.
-   */
+  /** Returns true if the cache has resolved the pending reads. Otherwise requests the missing rows. */
   resolveReads(): boolean {
     const { reads } = this
     let isResolvable = this.hasPendingReads
@@ -317,9 +311,9 @@ export class SpeculativeRun extends TableAccess {
   }
 
   /**
-   * Returns true if the write cannot collide with `id`, the id that was reserved for a `nextId` call: the write creates
-   * no row, or a row with a lower key. Without a database sequence, a reserved id is only known to be higher than the
-   * keys of stored rows. It may collide with rows that the same handler has inserted.
+   * Returns true if the write creates no row, or a row with a key below the reserved `id`. Without a sequence, a
+   * reserved id is only known to be higher than the keys of stored rows. It may collide with rows that the same handler
+   * has inserted.
    */
   #isBelow({ shape, values }: Write, id: LookupResult | undefined): boolean {
     return !shape.createsRows || Number(values[shape.table.idColumn]) < Number(id)
@@ -366,7 +360,7 @@ export class SpeculativeRun extends TableAccess {
 /** Returns true if another transaction can still outdate the result of the read. */
 const isUnlocked = ({ lookup: { kind, table }, found }: Read): boolean => kind !== 'get' || found === null || !table.isWritable
 
-/** Copies a mutable column value. Besides dates and bytes, a row can contain the objects that MySQL's driver returns for spatial columns. */
+/** Besides dates and bytes, a row can contain the objects that MySQL's driver returns for spatial columns. */
 function copyValue(value: Date | Uint8Array): Date | Uint8Array {
   if (isDate(value)) return copyDate(value)
   return value instanceof Uint8Array ? value.slice() : structuredClone(value)

@@ -14,7 +14,7 @@ import type { MissingRows } from './missing-rows.ts'
 import type { Write } from './row-writes.ts'
 import type { SnapshotCheck } from './snapshot-check.ts'
 
-/** The limits on reads, writes and found rows in one execution of a handler. They stop a handler that is in an endless loop. */
+/** These limits on one execution stop a handler that is in an endless loop. */
 const readsMax = 10_000
 const writesMax = 100_000
 const foundRowsMax = 100_000
@@ -26,13 +26,12 @@ export interface ReadCall {
   readonly where: Row
 }
 
-/** Returns the rows in the result of any read. */
 export const rowsIn = (result: unknown): readonly Row[] => (typeof result === 'object' && result !== null ? ([result].flat() as Row[]) : [])
 
 export abstract class TableAccess {
   isOver = false
   snapshotCheck: SnapshotCheck | null = null
-  /** How many table writes the command's handler has made so far. A write is counted when it is passed to the `accept` method. */
+  /** A write is counted when it is passed to `accept`. */
   protected writeCount = 0
   #hasReturned = false
   #reads = 0
@@ -67,7 +66,7 @@ export abstract class TableAccess {
     }
   }
 
-  /** Ends this execution of the command's handler with the given error, whatever the handler does afterwards. */
+  /** Ends the execution with this error, whatever the handler does afterwards. */
   fail(error: unknown): void {
     if (this.isOver) return
     this.isOver = true
@@ -104,20 +103,17 @@ export abstract class TableAccess {
     else if (kind === 'id') this.missingRows.recordId(table, result as SqlValue, writeCount)
   }
 
-  /**
-   * Deducts from the work budget of this execution of the handler: 1 for each call of a table method, and 1 for each
-   * row that `find` returns.
-   */
+  /** Deducts from the work budget: 1 for each call of a table method, and 1 for each row that `find` returns. */
   protected spend(_work: number): void {}
 
-  /** Counts one table call of the handler, and fails the handler if it exceeds its limit of reads or writes. */
+  /** Fails the handler if it exceeds its limit of reads or writes. */
   countCall(isWrite: boolean): void {
     this.spend(1)
     if (isWrite ? ++this.#writes <= writesMax : ++this.#reads <= readsMax) return
     const error = limitError(`made more than ${isWrite ? `${writesMax} writes` : `${readsMax} reads`}`)
     this.fail(error)
-    // Once the handler has exceeded its limit on reads, its reads never settle. That stops a loop that awaits the reads, even if
-    // the loop catches errors. A loop that awaits nothing can only be stopped by throwing an error.
+    // Beyond the limit, reads never settle. That stops a loop that awaits them, even if it catches errors. A loop that
+    // awaits nothing can only be stopped by throwing an error.
     if (isWrite || this.#reads > 2 * readsMax) throw error
   }
 
@@ -139,10 +135,7 @@ const limitError = (what: string): HeadraceError =>
 
 const warned = new Set<string>()
 
-/**
- * Warns about a use of a table or a row after its handler has returned. Throwing would crash the process, because such
- * code is not awaited.
- */
+/** Throwing instead would crash the process, because code that runs after its handler has returned is not awaited. */
 export function warnOfLateUse(effect: string): void {
   const message = `${effect}, because its handler had already returned. Await all work before the handler returns.`
   if (warned.has(message)) return

@@ -14,7 +14,6 @@ import { shapeOf, type Write, type WriteMethod } from './row-writes.ts'
 import { SnapshotCheck } from './snapshot-check.ts'
 import { areLoopArguments, isObject, ReadHandle } from './read-handle.ts'
 
-/** Creates the `tables` object for one execution of a handler. */
 export function tablesOf(bindings: readonly Binding[], access: TableAccess): object {
   access.snapshotCheck = SnapshotCheck.forTables(bindings)
   const handles: Record<string, TableHandle> = {}

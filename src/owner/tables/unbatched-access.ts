@@ -72,7 +72,6 @@ function reportingReader(declared: Tables[string], onRead: OnRead): TableReader<
   }
 }
 
-/** Creates the read-only table handles for a query. */
 export function readHandles(
   query: object,
   tables: Tables,
@@ -228,10 +227,7 @@ class UnbatchedAccess extends TableAccess {
     return table.spansDatabases && this.missingRows.lockCount > 0
   }
 
-  /**
-   * A failed read terminates this execution of the handler, as it does for batched handlers. So the handler cannot
-   * catch the error and go on to accept or reject the command.
-   */
+  /** As in a batched run, a failed read ends the handler, so it cannot catch the error and go on to accept or reject. */
   #read(call: ReadCall, read: () => Promise<unknown>): Promise<unknown> {
     return new Promise((resolve) => {
       if (this.isOver) return

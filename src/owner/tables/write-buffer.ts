@@ -82,8 +82,8 @@ export class WriteBuffer {
   }
 
   /**
-   * Starts the statements for all buffered writes at once, and empties the buffer. A database runs the statements in
-   * the order in which they were started.
+   * Starts all statements at once, and empties the buffer. A database runs statements in the order in which they were
+   * started.
    */
   send(): Promise<unknown>[] {
     this.#plan()
@@ -129,7 +129,6 @@ export class LastUse {
   }
 }
 
-/** Tracks the last statements that wrote to a table. */
 class TableUse {
   readonly rows = new LastUse()
   created = -1
@@ -147,8 +146,8 @@ interface Reference {
 }
 
 /**
- * Groups writes into statements. Each write is added to the last statement with the same table, method and columns. If
- * the write must run after that statement or after a later one, it starts a new statement instead.
+ * Adds each write to the last statement of its shape. If the write must run after that statement or after a later one,
+ * it starts a new statement instead.
  */
 class StatementPlan {
   readonly statements: { readonly shape: WriteShape; readonly rows: Row[] }[] = []
@@ -156,10 +155,7 @@ class StatementPlan {
   readonly #tables = new Map<BoundTable, TableUse>()
   readonly #links = new Map<ForeignKeyLink, { readonly child: LastUse; readonly parent: LastUse }>()
   readonly #hidden = new Map<Database, HiddenChildOrder>()
-  /**
-   * The index of the last buffered statement whose side effects could change any row of any table. No later write may
-   * be moved before that statement.
-   */
+  /** The last statement whose side effects could change any row of any table. No later write may be moved before it. */
   #barrier = -1
   /** The index of the last statement that takes numbers from a sequence of several tables. */
   #numbered = -1
@@ -192,9 +188,8 @@ class StatementPlan {
   }
 
   /**
-   * Returns the index of the last buffered statement that must run before this write. `candidate` is the index of the
-   * last statement that the write could join, because it has the same table, method and columns. `mayShare` is true if
-   * a related write may join other related writes.
+   * Returns the last statement that must run before this write. `candidate` is the last statement of the write's shape.
+   * `mayShare` is true if a related write may join other related writes.
    */
   #mustFollow({ shape, id }: Write, candidate: number, mayShare: boolean): number {
     const last = this.statements.length - 1
