@@ -16,6 +16,7 @@ const pollMs = 200
 
 const kinds = ['saga', 'tcc', 'three-phase']
 
+/** A call to a saga step or to a participant. */
 export interface RunCall {
   readonly branch: string
   readonly operation: string
@@ -74,6 +75,7 @@ function nameFilter(name: string | undefined): { readonly names?: readonly strin
   return { names: name.includes('/') ? [name] : kinds.map((kind) => `${kind}/${name}`) }
 }
 
+/** Returns one run with its journal, or null if no run has this id. */
 export async function showRun(log: SagaLog, id: string): Promise<RunStory | null> {
   const [run] = await log.read([id])
   if (run === undefined) return null
@@ -82,6 +84,8 @@ export async function showRun(log: SagaLog, id: string): Promise<RunStory | null
 }
 
 /**
+ * Resumes a parked run.
+ *
  * The run retries the call that parked it, with reset retry counts. It is assigned to no process, and an orchestrator
  * with its definition claims it at the next poll. Returns false if the run is not parked.
  */
