@@ -1,6 +1,6 @@
 /**
  * The link that edges use when several nodes share a home. It accepts every request. Commands go to the node that owns
- * home (see `ownership.ts`), which may be this node. Queries run on this node, and live queries on the owner.
+ * home (see `ownership-controller.ts`), which may be this node. Queries run on this node, and live queries on the owner.
  *
  * When the owner changes, commands without a response are resent to the next owner in their original order, so callers
  * only wait a little longer. An id is applied only once, so resending causes no duplicates.
@@ -43,11 +43,11 @@ import { Lifetime } from '../std/async/lifetime.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
 import { withAbort, withTimeout } from '../std/async/timeout.ts'
 import { PendingCommand, PendingCommands, type CommandHolder, waitingMax } from './pending-command.ts'
-import { RemoteNames } from './remote-name-lookup.ts'
+import { RemoteNameLookup } from './remote-name-lookup.ts'
 import { detectClusterProblems, listNodes, urlsOf } from './node-status.ts'
 import { hasNewerCommands, successorOf } from './election.ts'
-import { OwnershipController, type OwnershipDependencies } from './ownership.ts'
-import { NodeHealthMetrics } from './health-metrics.ts'
+import { OwnershipController, type OwnershipDependencies } from './ownership-controller.ts'
+import { NodeHealthMetrics } from './node-health-metrics.ts'
 import { describeApp } from '../operate/app-description.ts'
 
 /** The delay before a command is resent to an owner that has refused it but may accept it next time, in milliseconds. */
@@ -74,7 +74,7 @@ export class NodeLink implements Link, CommandHolder {
   readonly #ownership: OwnershipController
   readonly #pending = new PendingCommands()
   readonly #lifetime = new Lifetime()
-  readonly #remoteNames: RemoteNames
+  readonly #remoteNameLookup: RemoteNameLookup
   /** Signaled when this node is stopping and its last in-flight command has received a response. */
   readonly #idle = new Wakeup()
   #resendTimer: NodeJS.Timeout | undefined
@@ -108,7 +108,7 @@ export class NodeLink implements Link, CommandHolder {
       mustWait: (command) => pending.size > 0 || this.#needsNextOwner(command),
       resend: () => this.#resendPending(),
     })
-    this.#remoteNames = new RemoteNames({
+    this.#remoteNameLookup = new RemoteNameLookup({
       self: dependencies.name,
       heartbeats: () => this.#ownership.heartbeats,
       definesCommand: (command) => this.#definesCommand(command),
@@ -154,7 +154,7 @@ export class NodeLink implements Link, CommandHolder {
   }
 
   unknownCommandError(command: string, unknownError: HeadraceError): Promise<HeadraceError> {
-    return this.#remoteNames.unknownCommandError(command, unknownError)
+    return this.#remoteNameLookup.unknownCommandError(command, unknownError)
   }
 
   #definesCommand(command: string): boolean {
@@ -268,7 +268,9 @@ export class NodeLink implements Link, CommandHolder {
   async ask(message: QueryMessage, signal?: AbortSignal): Promise<string> {
     const { definition, queries } = this.#dependencies
     if (definition.queries.has(message.query)) return queries.run(message, signal)
-    const result = await this.#remoteNames.forwardQuery(message.query, () => this.#callOwner((owner) => owner.ask(message, signal), signal))
+    const result = await this.#remoteNameLookup.forwardQuery(message.query, () =>
+      this.#callOwner((owner) => owner.ask(message, signal), signal),
+    )
     return result ?? queries.run(message, signal)
   }
 
@@ -282,7 +284,7 @@ export class NodeLink implements Link, CommandHolder {
       if (isRemote && message.poll === undefined) await queries.keyOf(message)
       return watchOnOwner().catch((error: unknown) => rethrowOwnerError(error, query, isRemote))
     }
-    const reply = await this.#remoteNames.forwardQuery(message.query, watchOnOwner)
+    const reply = await this.#remoteNameLookup.forwardQuery(message.query, watchOnOwner)
     if (reply === null) throw unknownQuery(definition.queries, message.query)
     return reply
   }

@@ -27,7 +27,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { CacheFreshness } from './cache-freshness.ts'
 import { NodeLink } from './node-link.ts'
 import { type NodeUrls, urlsOf } from './node-status.ts'
-import type { OwnershipDependencies } from './ownership.ts'
+import type { OwnershipDependencies } from './ownership-controller.ts'
 import { OwnerMonitor } from '../operate/owner-monitor.ts'
 
 export interface OpenAppOptions

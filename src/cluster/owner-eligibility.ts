@@ -25,7 +25,7 @@ const retryDelayMs = 1_000
 const unexplainedBackoffBaseMs = 2_000
 const unexplainedBackoffMaxMs = 600_000
 
-export class Eligibility {
+export class OwnerEligibility {
   readonly #checkPrerequisites: () => Promise<void>
   #isEligible = true
   #failures = 0

@@ -24,7 +24,7 @@ const refreshMsMax = 1_000
 /** The command and query names of a node are ignored once the node has sent no heartbeat for this long, in milliseconds. */
 const silentMsMax = 5_000
 
-export interface RemoteNamesDependencies {
+export interface RemoteNameLookupDependencies {
   /** The name of this node. */
   readonly self: string
   readonly heartbeats: () => Pick<HeartbeatLoop, 'clusterState' | 'failureDetector' | 'probeHome'>
@@ -34,13 +34,13 @@ export interface RemoteNamesDependencies {
   readonly signal: AbortSignal
 }
 
-export class RemoteNames {
-  readonly #dependencies: RemoteNamesDependencies
+export class RemoteNameLookup {
+  readonly #dependencies: RemoteNameLookupDependencies
   readonly #refreshes: Coalescer
   #waiting = 0
   #refreshedAt = Number.NEGATIVE_INFINITY
 
-  constructor(dependencies: RemoteNamesDependencies) {
+  constructor(dependencies: RemoteNameLookupDependencies) {
     this.#dependencies = dependencies
     this.#refreshes = new Coalescer(
       () => this.#refresh(),

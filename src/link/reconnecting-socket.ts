@@ -4,7 +4,6 @@ import type { Socket } from 'node:net'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { type Frame, FrameReader, FrameWriter } from './frames.ts'
 import { linkVersion, toOwner } from './protocol.ts'
-import { startKeepalive } from './keepalive.ts'
 
 /** The delay between two attempts to connect to an owner, in milliseconds. */
 const reconnectMs = 10
@@ -14,6 +13,8 @@ const reconnectMs = 10
  * incompatible version and never complete it.
  */
 const reconnectMsMax = 250
+const pingEveryMs = 200
+const silentMsMax = 5_000
 
 export interface ReconnectingSocketDependencies {
   /** Opens a socket to the owner. Returns null while the owner's address is unknown. */
@@ -101,4 +102,23 @@ export class ReconnectingSocket {
     if (!wasAccepted) this.#failedHandshakes = 0
     this.#lifetime.after(Math.min(reconnectMs * 1.1 ** this.#failedHandshakes, reconnectMsMax), 'busy', () => this.open())
   }
+}
+
+/**
+ * Pings the peer, and destroys the socket if no data arrives. A connection to another machine can stop responding, for
+ * example because a firewall has dropped its state. TCP takes about 15 minutes to detect this, and never detects it
+ * behind a proxy.
+ */
+function startKeepalive(socket: Socket, sendPing: () => boolean): void {
+  /** Count missed pings instead of measuring elapsed time, because this process itself may have been paused. */
+  let missedPings = 0
+  const lifetime = new Lifetime()
+  lifetime.every(pingEveryMs, 'idle', () => {
+    // A local socket cannot lose data, so it needs no keepalive.
+    if (!socket.connecting && socket.remoteAddress === undefined) lifetime.end()
+    else if (missedPings * pingEveryMs >= silentMsMax) socket.destroy()
+    else missedPings = sendPing() ? missedPings + 1 : 0
+  })
+  socket.on('data', () => (missedPings = 0))
+  socket.on('close', () => lifetime.end())
 }

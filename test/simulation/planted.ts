@@ -81,7 +81,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a node that becomes a standby does not resend its pending commands to the new owner.
-  'ends': [['cluster/ownership.js', 'this.#standby.open();\n        this.#pending.resend();', 'this.#standby.open();']],
+  'ends': [['cluster/ownership-controller.js', 'this.#standby.open();\n        this.#pending.resend();', 'this.#standby.open();']],
   // Bug: the other nodes wait twice as long before they replace an owner that sends no heartbeats.
   'patience': [['cluster/election.js', 'const heartbeatTimeoutMs = 2_000;', 'const heartbeatTimeoutMs = 4_000;']],
   // Bug: the owner does not reconnect to the reader process after the reader has restarted.

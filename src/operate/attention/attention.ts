@@ -21,7 +21,7 @@ import type {
 import { componentKinds, componentOperations, listComponents } from './component-attention.ts'
 import type { ListedDeadLetter, Operations } from '../../link/contract.ts'
 import { inspectDeadLetters } from '../dead-letters/inspect.ts'
-import { RedriveRun } from '../dead-letters/redrive-all.ts'
+import { RedriveRun } from '../dead-letters/redrive-run.ts'
 import { callerIdOf } from '../dead-letters/inspect.ts'
 import { isUnknownCall, runProbe } from '../../link/doctor-report-contract.ts'
 

@@ -15,7 +15,7 @@ import { memoryBytes } from '../../std/os/machine.ts'
 import type { AdmissionControl } from '../../owner/admission/admission-control.ts'
 import type { DetectedProblem } from '../doctor/problem-log.ts'
 import { checkSustainableRate, diskForOutcomes } from './sustainable-rate.ts'
-import { OutcomeForecast, recentMs } from './forecast.ts'
+import { OutcomeForecast, recentMs } from './outcome-forecast.ts'
 import { type CapacityLimit, capacityLimits, type CapacitySnapshot, type Usage } from './limits.ts'
 import { TimeSeries } from './time-series.ts'
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { createRandom } from '../../std/random.ts'
-import { type BatchTime, kneeRatePerSecond, fitBatchTime, type LaneWorkload, predictLanes } from './batch-queueing-model.ts'
+import { type BatchTime, kneeRatePerSecond, fitBatchTime, type Workload, predictQueue } from './batch-queueing-model.ts'
 
 interface Walk {
   readonly batchCommands: number
@@ -11,7 +11,7 @@ interface Walk {
 }
 
 /**
- * Simulates one lane, which is a loop that applies batches of commands. The loop takes up to `max` waiting commands,
+ * Simulates one owner. The owner takes up to `max` waiting commands,
  * and starts the next batch when the current batch has finished.
  */
 function walk(arrivalPerSecond: number, max: number, time: BatchTime, commands: number): Walk {
@@ -46,9 +46,9 @@ function walk(arrivalPerSecond: number, max: number, time: BatchTime, commands: 
 }
 
 const time = { fixedMs: 2, commandMs: 0.05 }
-const lane = (arrivalPerSecond: number, more: Partial<LaneWorkload> = {}): LaneWorkload => ({
+const workload = (arrivalPerSecond: number, more: Partial<Workload> = {}): Workload => ({
   arrivalPerSecond,
-  lanes: 1,
+  owners: 1,
   batchCommandsMax: 512,
   time,
   variation: 0,
@@ -60,7 +60,7 @@ describe('the batching model', () => {
     'closely matches a simulation of the batch loop at %i commands per second',
     (arrivalPerSecond) => {
       const walked = walk(arrivalPerSecond, 512, time, 40_000)
-      const predicted = predictLanes(lane(arrivalPerSecond))
+      const predicted = predictQueue(workload(arrivalPerSecond))
       expect(predicted.stable).toBe(true)
       for (const name of ['batchCommands', 'batchMs', 'totalMs', 'inSystem'] as const)
         expect(Math.abs(predicted[name] / walked[name] - 1), `${name}: ${predicted[name]} and ${walked[name]}`).toBeLessThan(0.12)
@@ -69,24 +69,24 @@ describe('the batching model', () => {
   )
 
   it('predicts the throughput of full batches, and how fast the queue grows above that rate', () => {
-    const { capacityPerSecond } = predictLanes(lane(1))
+    const { capacityPerSecond } = predictQueue(workload(1))
     expect(capacityPerSecond).toBeCloseTo(512_000 / (2 + 0.05 * 512), 6)
-    expect(predictLanes(lane(1, { lanes: 3 })).capacityPerSecond).toBeCloseTo(3 * capacityPerSecond, 6)
-    expect(predictLanes(lane(capacityPerSecond + 1_000))).toMatchObject({ stable: false, totalMs: Infinity, batchCommands: 512 })
-    expect(predictLanes(lane(capacityPerSecond + 1_000)).growthPerSecond).toBeCloseTo(1_000, 6)
-    expect(predictLanes(lane(capacityPerSecond * 0.99)).stable).toBe(true)
+    expect(predictQueue(workload(1, { owners: 3 })).capacityPerSecond).toBeCloseTo(3 * capacityPerSecond, 6)
+    expect(predictQueue(workload(capacityPerSecond + 1_000))).toMatchObject({ stable: false, totalMs: Infinity, batchCommands: 512 })
+    expect(predictQueue(workload(capacityPerSecond + 1_000)).growthPerSecond).toBeCloseTo(1_000, 6)
+    expect(predictQueue(workload(capacityPerSecond * 0.99)).stable).toBe(true)
   })
 
   it('finds the rate above which 1% more load adds more than 1% of latency', () => {
-    const { arrivalPerSecond: _, ...own } = lane(1)
+    const { arrivalPerSecond: _, ...own } = workload(1)
     const from = kneeRatePerSecond(own)
-    const growth = (rate: number): number => predictLanes(lane(rate * 1.01)).totalMs / predictLanes(lane(rate)).totalMs
+    const growth = (rate: number): number => predictQueue(workload(rate * 1.01)).totalMs / predictQueue(workload(rate)).totalMs
     expect(growth(from * 0.9)).toBeLessThan(1.01)
     expect(growth(from * 1.1)).toBeGreaterThan(1.01)
   })
 
   it('predicts no waiting and an empty queue at zero load', () => {
-    expect(predictLanes(lane(0))).toMatchObject({ batchCommands: 1, oldestWaitMs: 0, inSystem: 0 })
+    expect(predictQueue(workload(0))).toMatchObject({ batchCommands: 1, oldestWaitMs: 0, inSystem: 0 })
   })
 })
 

@@ -1,17 +1,17 @@
 /**
  * A queueing model that predicts batch size, waiting time and queue depth from the arrival rate of commands.
  *
- * A *lane* is a loop that applies one batch at a time. It takes the waiting commands, up to the batch limit, commits
+ * An owner applies one batch at a time. It takes the waiting commands, up to the batch limit, commits
  * them, and then takes the next batch. A batch of n commands lasts S = a + b·n, where a is the time to begin and
  * commit, and b is the time per command.
  *
  * Commands arrive independently at a rate of λ per second, and fill the next batch while the current batch runs. If no
- * command has arrived by the end of a batch, the lane waits for the next command, for 1/λ on average. So one cycle
+ * command has arrived by the end of a batch, the owner waits for the next command, for 1/λ on average. So one cycle
  * lasts S + e^(-λS)/λ, and the batch size is λ times that duration:
  *
  *   n = λ·S + e^(-λS)          busy = S / (S + e^(-λS)/λ)
  *
- * A command that arrives while the lane is busy waits for the rest of the current batch, and is then applied in the
+ * A command that arrives while the owner is busy waits for the rest of the current batch, and is then applied in the
  * next batch. That wait is S·(1 + v²)/2, where v is the standard deviation of the batch durations divided by their
  * mean. The oldest command of a batch has waited S - (1 - e^(-λS))/λ. The number of commands in the system follows from
  * Little's law, L = λ·W (J. D. C. Little, 1961).
@@ -26,17 +26,17 @@ export interface BatchTime {
   readonly commandMs: number
 }
 
-export interface LaneWorkload {
-  /** The number of commands that arrive per second, summed over all of the model's batch loops (`lanes`). */
+export interface Workload {
+  /** The number of commands that arrive per second, summed over all owners. */
   readonly arrivalPerSecond: number
-  readonly lanes: number
+  readonly owners: number
   readonly batchCommandsMax: number
   readonly time: BatchTime
   /** The standard deviation of the batch duration divided by its mean. */
   readonly variation: number
 }
 
-export interface LanePrediction {
+export interface QueuePrediction {
   readonly capacityPerSecond: number
   /** False if commands arrive faster than they can be applied. The other fields then describe full batches, or are Infinity. */
   readonly stable: boolean
@@ -54,10 +54,10 @@ export interface LanePrediction {
 
 const stepsMax = 500
 
-export function predictLanes({ arrivalPerSecond, lanes, batchCommandsMax, time, variation }: LaneWorkload): LanePrediction {
+export function predictQueue({ arrivalPerSecond, owners, batchCommandsMax, time, variation }: Workload): QueuePrediction {
   const fullMs = time.fixedMs + time.commandMs * batchCommandsMax
-  const capacityPerSecond = (lanes * batchCommandsMax * 1_000) / fullMs
-  const perMs = arrivalPerSecond / lanes / 1_000
+  const capacityPerSecond = (owners * batchCommandsMax * 1_000) / fullMs
+  const perMs = arrivalPerSecond / owners / 1_000
   const stable = arrivalPerSecond < capacityPerSecond
   if (!stable)
     return {
@@ -103,12 +103,12 @@ const kneeSteps = 1_000
  * latency. The knee is where the *power* of the queue, its rate divided by its latency, is highest (L. Kleinrock,
  * 1979).
  */
-export function kneeRatePerSecond(workload: Omit<LaneWorkload, 'arrivalPerSecond'>): number {
-  const { capacityPerSecond } = predictLanes({ ...workload, arrivalPerSecond: 0 })
+export function kneeRatePerSecond(workload: Omit<Workload, 'arrivalPerSecond'>): number {
+  const { capacityPerSecond } = predictQueue({ ...workload, arrivalPerSecond: 0 })
   let best = { arrivalPerSecond: 0, power: 0 }
   for (let step = 1; step < kneeSteps; step += 1) {
     const arrivalPerSecond = (capacityPerSecond * step) / kneeSteps
-    const power = arrivalPerSecond / predictLanes({ ...workload, arrivalPerSecond }).totalMs
+    const power = arrivalPerSecond / predictQueue({ ...workload, arrivalPerSecond }).totalMs
     if (power > best.power) best = { arrivalPerSecond, power }
   }
   return best.arrivalPerSecond

@@ -1,6 +1,6 @@
 /** Runs `headrace dlq redrive --all`, and prints its progress and its summary. */
 import type { DeadLetterFilter } from '../../../operate/dead-letters/inspect.ts'
-import { type RedriveCounts, type RedriveOptions, RedriveRun } from '../../../operate/dead-letters/redrive-all.ts'
+import { type RedriveCounts, type RedriveOptions, RedriveRun } from '../../../operate/dead-letters/redrive-run.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { formatCount, formatDuration, pluralize } from '../../../std/text/format.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'

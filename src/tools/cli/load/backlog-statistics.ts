@@ -6,8 +6,8 @@ import {
   type BatchSample,
   type BatchTime,
   fitBatchTime,
-  type LanePrediction,
-  predictLanes,
+  type QueuePrediction,
+  predictQueue,
 } from '../../../operate/models/batch-queueing-model.ts'
 import type { NodeSample, Observation } from './metrics-poller.ts'
 
@@ -51,6 +51,7 @@ export interface BacklogStatistics {
   readonly capacityPerSecond: number | null
   /** The duration of a batch as a function of its size. Null if the function could not be fitted to the samples. */
   readonly batchTime: BatchTime | null
+  /** The number of owners. The JSON output has this name. */
   readonly lanes: number
   readonly batchCommandsMax: number
 }
@@ -67,7 +68,7 @@ export function backlogStatistics(observation: Observation, run: BacklogRun): Ba
   const delta = (read: (sample: NodeSample) => number): number => read(last) - read(first)
   const batches = delta((sample) => sample.batches)
   if (batches <= 0 || seconds <= 0) return null
-  const { lanes, batchCommandsMax } = last
+  const { owners, batchCommandsMax } = last
   const completed = delta((sample) => sample.commands)
   const measured = {
     arrivalPerSecond: delta((sample) => sample.admitted) / seconds,
@@ -82,10 +83,10 @@ export function backlogStatistics(observation: Observation, run: BacklogRun): Ba
   }
   const samples = batchSamples([first, ...between, last])
   const batchTime = fitBatchTime(samples)
-  const load = { arrivalPerSecond: measured.arrivalPerSecond, lanes, batchCommandsMax, variation: batchTimeVariation(first, last) }
-  const fittedPrediction = batchTime === null ? null : predictLanes({ ...load, time: batchTime })
-  const capacityPerSecond = estimateCapacity(measured, lanes, batchCommandsMax, samples, fittedPrediction)
-  const common = { measured, batchTime, lanes, batchCommandsMax, capacityPerSecond }
+  const load = { arrivalPerSecond: measured.arrivalPerSecond, owners, batchCommandsMax, variation: batchTimeVariation(first, last) }
+  const fittedPrediction = batchTime === null ? null : predictQueue({ ...load, time: batchTime })
+  const capacityPerSecond = estimateCapacity(measured, owners, batchCommandsMax, samples, fittedPrediction)
+  const common = { measured, batchTime, lanes: owners, batchCommandsMax, capacityPerSecond }
   const growth =
     fittedPrediction === null || capacityPerSecond === null || fittedPrediction.stable ? null : fittedPrediction.growthPerSecond
   const why = explainNoSteadyState(observation, run, measured, growth)
@@ -93,7 +94,7 @@ export function backlogStatistics(observation: Observation, run: BacklogRun): Ba
   // The preferred prediction models the batch time as a fixed cost plus a cost per command. If that model yields no steady state,
   // assume that every batch takes the measured mean time.
   const { batchCommands, batchMs, oldestWaitMs, totalMs, inSystem, stable } =
-    fittedPrediction?.stable === true ? fittedPrediction : predictLanes({ ...load, time: { fixedMs: measured.batchMs, commandMs: 0 } })
+    fittedPrediction?.stable === true ? fittedPrediction : predictQueue({ ...load, time: { fixedMs: measured.batchMs, commandMs: 0 } })
   if (!stable)
     return {
       ...common,
@@ -109,14 +110,14 @@ const significantBatchFraction = 1 / 8
 /** Estimates the commands per second with full batches. Returns null if the observed batches were too small. */
 function estimateCapacity(
   { batchCommands, batchMs }: BacklogStatistics['measured'],
-  lanes: number,
+  owners: number,
   batchCommandsMax: number,
   samples: readonly BatchSample[],
-  fittedPrediction: LanePrediction | null,
+  fittedPrediction: QueuePrediction | null,
 ): number | null {
   const largest = Math.max(...samples.map(({ batches, commands }) => (batches === 0 ? 0 : commands / batches)))
   if (fittedPrediction !== null && largest >= batchCommandsMax * significantBatchFraction) return fittedPrediction.capacityPerSecond
-  return batchCommands < batchCommandsMax / 2 ? null : (lanes * batchCommands * 1_000) / batchMs
+  return batchCommands < batchCommandsMax / 2 ? null : (owners * batchCommands * 1_000) / batchMs
 }
 
 /** Returns null if the test has a steady state, which the model can predict. */

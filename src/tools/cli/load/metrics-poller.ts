@@ -12,7 +12,7 @@ export interface NodeSample {
   readonly at: number
   /** The start time of the node's process, in seconds since 1970. Samples with different start times come from different processes. */
   readonly process: number
-  readonly lanes: number
+  readonly owners: number
   readonly batchCommandsMax: number
   readonly admitted: number
   readonly refused: number
@@ -118,8 +118,7 @@ export function parseNodeSample(text: string, at: number): NodeSample | null {
   return {
     at,
     process: sumOf(samples, 'headrace_start_time_seconds'),
-    // An owner applies its batches one at a time, so the queueing model has one batch loop (`lanes`) for each partition of the node.
-    lanes: Math.max(1, sumOf(samples, 'headrace_partition_owner')),
+    owners: Math.max(1, sumOf(samples, 'headrace_partition_owner')),
     batchCommandsMax,
     admitted: sumOf(samples, 'headrace_admissions_total', ({ answer }) => answer === 'taken'),
     refused: refusedIn('headrace_admissions_total'),

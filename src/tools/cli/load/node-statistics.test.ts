@@ -50,7 +50,7 @@ const noCache: CacheSample = {
 const empty: NodeSample = {
   at: 0,
   process: 1,
-  lanes: 1,
+  owners: 1,
   batchCommandsMax: 512,
   admitted: 0,
   refused: 0,
@@ -95,7 +95,7 @@ describe('a metrics scrape', () => {
     expect(parseNodeSample(scrape, 7)).toMatchObject({
       at: 7,
       process: 1_700_000_000,
-      lanes: 1,
+      owners: 1,
       admitted: 1_000,
       refused: 30,
       commands: 900,

@@ -5,7 +5,7 @@
  * Every node serves HTTP, so HTTP capacity grows with the number of nodes. Command capacity does not grow, because a
  * single owner process on one node applies all commands. `partition-estimate.ts` plans for several owners.
  */
-import { type BatchTime, kneeRatePerSecond, predictLanes } from '../../../operate/models/batch-queueing-model.ts'
+import { type BatchTime, kneeRatePerSecond, predictQueue } from '../../../operate/models/batch-queueing-model.ts'
 import { successOfTry } from '../../../components/transaction/success-rate-model.ts'
 
 export interface Rates {
@@ -42,7 +42,7 @@ const reportedDatabases = 4
 
 /** If `targetRate` is null, plans for the highest rate before wait times start to climb. */
 export function computePlan({ nodePerSecond, ownerPerSecond, batches }: Rates, targetRate: number | null, available: number): Plan {
-  const model = batches === null ? null : { lanes: 1, batchCommandsMax: batches.commandsMax, time: batches.time, variation: 0 }
+  const model = batches === null ? null : { owners: 1, batchCommandsMax: batches.commandsMax, time: batches.time, variation: 0 }
   const owner =
     ownerPerSecond === null
       ? null
@@ -60,7 +60,7 @@ export function computePlan({ nodePerSecond, ownerPerSecond, batches }: Rates, t
         ? []
         : rates
             .toSorted((a, b) => a - b)
-            .map((perSecond) => ({ perSecond, ms: predictLanes({ ...model, arrivalPerSecond: perSecond }).totalMs }))
+            .map((perSecond) => ({ perSecond, ms: predictQueue({ ...model, arrivalPerSecond: perSecond }).totalMs }))
             .filter(({ ms }) => ms !== Infinity),
     databases: Array.from({ length: reportedDatabases }, (_, index) => ({
       databases: index + 1,

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
 import { limitTable } from '../../../app/options.ts'
-import { predictLanes } from '../../../operate/models/batch-queueing-model.ts'
+import { predictQueue } from '../../../operate/models/batch-queueing-model.ts'
 import { smallResultBytes } from '../../../operate/models/outcome-storage-costs.ts'
 import { assumed, type PartitionPlan } from '../../../operate/models/partition-capacity.ts'
 import { utf8Of } from '../../../std/json/encoding.ts'
@@ -135,9 +135,9 @@ function measuredRates({ commands, reads, queue, nodes }: LoadDocument, file: st
   const nodePerSecond = ((edges * 1_000) / requestMs) * (units / requests)
   if (queue === null || batchMs === null || commandMs === null) return { edges, nodePerSecond, ownerPerSecond: null, batches: null }
   const batches = { time: { fixedMs: batchMs, commandMs }, commandsMax: queue.batchCommandsMax }
-  const { capacityPerSecond } = predictLanes({
+  const { capacityPerSecond } = predictQueue({
     arrivalPerSecond: 0,
-    lanes: 1,
+    owners: 1,
     batchCommandsMax: batches.commandsMax,
     time: batches.time,
     variation: 0,

@@ -5,7 +5,7 @@ import type { HealthMetrics } from '../link/health-contract.ts'
 import { storageFaultOf } from '../owner/health/write-health.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
 import { withTimeout } from '../std/async/timeout.ts'
-import type { OwnershipController } from './ownership.ts'
+import type { OwnershipController } from './ownership-controller.ts'
 
 /** The maximum time to wait for home to count its free connections, in milliseconds. A whole scrape must finish within one second. */
 const connectionCountMsMax = 400

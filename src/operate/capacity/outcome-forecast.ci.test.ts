@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { OutcomeForecast } from './forecast.ts'
+import { OutcomeForecast } from './outcome-forecast.ts'
 import { TimeSeries } from './time-series.ts'
 
 const minute = 60_000

@@ -33,7 +33,7 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 import { withAbort, withTimeout } from '../std/async/timeout.ts'
 import { HeartbeatLoop } from './heartbeat-loop.ts'
 import { repeatUntilFresh, type Moment } from './home-response-age.ts'
-import { Eligibility, probeQueue, checkPrerequisites } from './owner-eligibility.ts'
+import { OwnerEligibility, probeQueue, checkPrerequisites } from './owner-eligibility.ts'
 import type { CacheFreshness } from './cache-freshness.ts'
 import { DatabaseReachability } from './database-reachability.ts'
 import { defaultLinkHost } from './link-host.ts'
@@ -41,7 +41,7 @@ import { type Address, edgeIdentity, listenForEdges, listenForPeers, type PeerAc
 import type { NodeUrls } from './node-status.ts'
 import { logHandover, logTakeover } from './ownership-log.ts'
 import { PeerChallenge } from './peer-challenge.ts'
-import { NodeReadiness } from './readiness.ts'
+import { NodeReadiness } from './node-readiness.ts'
 import { type PendingQueue, StandbyLink } from './standby-link.ts'
 import { canSucceed, hasNewerCommands, isOwnerLate, shouldTakeOver, successorOf } from './election.ts'
 import { describeApp } from '../operate/app-description.ts'
@@ -123,7 +123,7 @@ export class OwnershipController {
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
   /** Closes when a stopping node has no more time to finish a takeover. */
   readonly #stopGracePeriod = new Lifetime()
-  readonly #eligibility: Eligibility
+  readonly #eligibility: OwnerEligibility
   readonly #reachability: DatabaseReachability
   readonly #readiness: NodeReadiness
   /**
@@ -136,7 +136,7 @@ export class OwnershipController {
     this.#dependencies = dependencies
     this.#pending = pending
     this.#standby = new StandbyLink(dependencies.name, pending, () => this.heartbeats)
-    this.#eligibility = new Eligibility(() => checkPrerequisites(dependencies.home, dependencies.definition, this.#lifetime))
+    this.#eligibility = new OwnerEligibility(() => checkPrerequisites(dependencies.home, dependencies.definition, this.#lifetime))
     this.#reachability = new DatabaseReachability(dependencies.home)
     this.#readiness = new NodeReadiness({
       self: dependencies.name,

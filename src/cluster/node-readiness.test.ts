@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import type { Ownership } from '../home/cluster-contract.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { NodeReadiness } from './readiness.ts'
+import { NodeReadiness } from './node-readiness.ts'
 
 beforeEach(() => void vi.useFakeTimers())
 afterEach(() => void vi.useRealTimers())
