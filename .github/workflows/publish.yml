@@ -1,4 +1,4 @@
-# Publishes the tagged version. CONTRIBUTING.md, "Release", explains how to
+# Publishes the tagged version. scripts/README.md, "Release", explains how to
 # configure npm to trust this workflow first.
 name: publish
 

@@ -17,7 +17,7 @@ const documents = [
   'SECURITY.md',
   'bench/README.md',
   ...filesOf('docs').flatMap(({ name }) => (name.startsWith('docs/images/') ? [] : [name])),
-  ...filesOf('src').flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
+  ...['src', 'test', 'scripts'].flatMap(filesOf).flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
 ]
 
 describe('the generated pages', () => {
@@ -54,6 +54,10 @@ test('docs/README.md lists every page exactly once', () => {
 test('README.md has at most 900 words outside code', () => {
   const prose = read('README.md').replace(/^```.*?^```/gms, '')
   expect(prose.trim().split(/\s+/).length).toBeLessThanOrEqual(900)
+})
+
+test('CONTRIBUTING.md has at most 1,500 words', () => {
+  expect(read('CONTRIBUTING.md').trim().split(/\s+/).length).toBeLessThanOrEqual(1_500)
 })
 
 describe('ARCHITECTURE.md', () => {
