@@ -262,7 +262,7 @@ export const errorTable = Object.freeze({
     500,
     false,
     'The data directory has a different number of partitions',
-    'No action is needed. This code is no longer thrown.',
+    'No action is needed. Headrace never throws this code.',
   ),
   'data-in-use': entry(503, true, "The app's files are in use", 'Stop the other node, or start this node with different files.'),
   'queue-differs': entry(
