@@ -11,6 +11,7 @@ import {
   outcomesWarnShare,
   smallResultBytes,
 } from '../../../operate/models/outcome-storage-costs.ts'
+import type { PartitionPlan } from '../../../operate/models/partition-capacity.ts'
 import { formatCount } from '../../../std/text/format.ts'
 import { homeTitles, type StoragePlan, computeStoragePlan, storageRows } from './storage-estimate.ts'
 
@@ -71,4 +72,12 @@ test('the table in docs/operate/capacity.md matches the model', async () => {
 
   expect(after).toBeDefined()
   await expect(`${before}${rows.map((row) => `| ${row.join(' | ')} |\n`).join('')}${after}`).toMatchFileSnapshot(file)
+})
+
+test('docs/operate/scaling.md quotes what its command prints', async () => {
+  const page = readFileSync(join(root, 'docs/operate/scaling.md'), 'utf8')
+  const [, command = '', quoted] = /`npx headrace (plan .+?)` gives (.+?)\./.exec(page) ?? []
+  const { partitions } = onlyDocument<{ partitions: PartitionPlan }>(await headrace([...command.split(' '), '--json']))
+
+  expect(quoted).toBe(`${partitions.needed} partitions, ${partitions.nodes} nodes and ${partitions.servers} PostgreSQL servers`)
 })
