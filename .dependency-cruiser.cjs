@@ -29,7 +29,7 @@ const mayImport = {
   operate: ['connections', 'databases', 'components/queue', 'app', 'home', 'link', 'owner'],
   cluster: ['components/log', 'app', 'home', 'link', 'watch', 'owner', 'operate'],
   partitions: ['app', 'home', 'link', 'watch', 'owner', 'operate', 'cluster'],
-  process: ['components/queue', 'components/engines', 'app', 'home', 'link', 'watch', 'owner', 'operate', 'cluster', 'partitions'],
+  process: ['components/cache', 'components/queue', 'components/engines', 'app', 'home', 'link', 'watch', 'owner', 'operate', 'cluster', 'partitions'],
   edge: ['app', 'link', 'watch', 'operate', 'process'],
 
   client: [],

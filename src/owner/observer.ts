@@ -5,15 +5,24 @@
  * Reports are synchronous, and happen on the write path.
  */
 import type { StoredOutcome } from '../home/contract.ts'
-import type { StoredFollowUp } from '../home/follow-up-contract.ts'
+import type { FollowUpFailure, StoredFollowUp } from '../home/follow-up-contract.ts'
 import type { AppDescription, Operations } from '../link/contract.ts'
 import type { HealthMetrics } from '../link/health-contract.ts'
 import type { ErrorCode } from '../std/errors/error-table.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { CommandCost } from './batch/cost-accounting.ts'
 import type { Command } from './command.ts'
-import type { EndedCall } from './follow-ups/performs.ts'
 import type { RetryDecision } from './failures/retry-policy.ts'
+
+/** A call of `perform` that has returned or failed. */
+export interface EndedCall {
+  readonly command: string
+  readonly tenant: string
+  readonly id: string
+  readonly attempt: number
+  readonly ms: number
+  readonly failure: FollowUpFailure | null
+}
 
 export interface CommittedBatch {
   readonly outcomes: ReadonlyMap<Command, StoredOutcome>

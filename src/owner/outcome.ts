@@ -67,7 +67,7 @@ export function cancelledOutcome(entry: Entry): StoredOutcome {
 }
 
 /** A handler may reject with the same code, so only the outcomes of this owner's batches can be told apart. */
-export const isCancelledOutcome = (outcome: StoredOutcome): boolean => cancelledOutcomes.has(outcome)
+const isCancelledOutcome = (outcome: StoredOutcome): boolean => cancelledOutcomes.has(outcome)
 
 /**
  * Builds the outcome of a failed command, using only the generic title from the error table. The original error of the

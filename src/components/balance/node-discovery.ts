@@ -12,7 +12,6 @@
 import { lookup } from 'node:dns/promises'
 import { networkInterfaces } from 'node:os'
 import { fetchAdmin } from '../../connections/admin/fetch-admin.ts'
-import type { NodeStatus } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isLoopback } from '../../std/net/loopback.ts'
 import { formatAddress } from '../../std/net/address.ts'
@@ -26,7 +25,7 @@ export interface ListedNode extends Endpoint {
   readonly url: string
   /** The address at which the node serves /readyz, if it uses a separate port for that route. */
   readonly check?: Endpoint
-  readonly state: NodeStatus['state']
+  readonly state: 'ready' | 'draining' | 'gone'
 }
 
 export interface Listing {
@@ -38,12 +37,13 @@ export interface Listing {
   readonly headerBytesMax: number | undefined
 }
 
-type Urls = Pick<NodeStatus, 'operationsUrl' | 'ownServer'> & { readonly url: string }
+/** The fields of `NodeStatus` in `link/contract.ts` that say where a node listens. */
+type Urls = { readonly url: string; readonly operationsUrl?: string | null; readonly ownServer?: true }
 
 /** The fields of the response to `GET /admin/nodes` that this file uses. */
 interface NodesDocument {
-  readonly nodes: readonly Pick<NodeStatus, 'name' | 'url' | 'operationsUrl' | 'ownServer' | 'state'>[]
-  /** Reported only by a node that runs inside a user's server. */
+  readonly nodes: readonly (Omit<Urls, 'url'> & Pick<ListedNode, 'name' | 'state'> & { readonly url: string | null })[]
+  /** The route prefix of the plugin. It is reported only by a node that runs inside a user's server. */
   readonly pluginPrefix?: string
   readonly headerBytesMax?: unknown
 }

@@ -17,7 +17,6 @@ import type { StoredOutcome } from '../contract.ts'
 import { createFingerprinter, FingerprintIndex } from '../fingerprint-index.ts'
 import * as sql from './outcome-statements.ts'
 import { tablesInUse, lastSegment, needsPages, type TableRotation, withOutcomes } from './table-rotation.ts'
-import { endOfTurn } from '../../std/async/coalescer.ts'
 
 /** The maximum number of index lookups in one message to the server. With a cold cache, each lookup needs its own disk read. */
 const probesMax = 2_048
@@ -83,10 +82,10 @@ export class PostgresOutcomes {
   }
 
   /**
-   * Loads the hashes of the command ids whose outcomes existed when home was opened. `endOfTurn` is called between
+   * Loads the hashes of the command ids whose outcomes existed when home was opened. `yieldToLoop` is called between
    * steps so that other work can run.
    */
-  async load(read: ReadLocators, endOfTurn: () => Promise<void>): Promise<void> {
+  async load(read: ReadLocators, yieldToLoop: () => Promise<void>): Promise<void> {
     const perPass = Math.ceil(this.#unreadUntil / loadPasses)
     while (this.#unreadFrom < this.#unreadUntil) {
       const until = Math.min(this.#unreadFrom + perPass, this.#unreadUntil)
@@ -96,7 +95,7 @@ export class PostgresOutcomes {
         const isWanted = (): boolean => place >= this.#dropped
         if (isWanted()) await read(this.#segments[place - this.#dropped] as Segment, isWanted, (high, low) => load.add(high, low, place))
       }
-      while (load.finish()) await endOfTurn()
+      while (load.finish()) await yieldToLoop()
       this.#unreadFrom = until
     }
   }

@@ -27,6 +27,7 @@ import type { CommitPlan } from './commit-plan.ts'
 import { type DueFollowUp, sizeOf } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { callPerform } from './perform-call.ts'
+import type { EndedCall } from '../observer.ts'
 
 /** How long a call is retried if its command sets no number of attempts. Time without an owner does not count. */
 const retryingMsMax = 86_400_000
@@ -55,15 +56,6 @@ export interface PerformsDependencies {
   readonly hadOwner: boolean
   /** Called when there may be something to commit, such as the end of a call. */
   readonly wake: () => void
-}
-
-export interface EndedCall {
-  readonly command: string
-  readonly tenant: string
-  readonly id: string
-  readonly attempt: number
-  readonly ms: number
-  readonly failure: FollowUpFailure | null
 }
 
 type FailedCall = Extract<PerformEnd, { readonly failure: FollowUpFailure }>
