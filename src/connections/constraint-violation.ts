@@ -5,10 +5,7 @@
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/**
- * Returns the names of a violated database constraint, as an object to spread into an error's details. Pass null if the
- * error is not a constraint violation.
- */
+/** Returns an object to spread into an error's details. `names` is null if the error is not a violation. */
 export const violationDetails = (names: readonly string[] | null): { readonly violated?: readonly string[] } =>
   names === null ? {} : { violated: names }
 

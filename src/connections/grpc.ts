@@ -12,7 +12,6 @@ export const grpcHeaders = { ':method': 'POST', 'content-type': 'application/grp
 
 export const grpcStatus = { ok: 0, cancelled: 1, unknown: 2, invalidArgument: 3, deadlineExceeded: 4, unavailable: 14 } as const
 
-/** Returns the status of a call, or null if the headers contain none. */
 export function readStatus(headers: IncomingHttpHeaders): { readonly code: number; readonly message: string } | null {
   const { 'grpc-status': code, 'grpc-message': message = '' } = headers
   return code === undefined ? null : { code: Number(code), message: percentDecode(String(message)) }
@@ -44,7 +43,7 @@ export class FrameDecoder {
     return this.#bytes > 0
   }
 
-  /** Buffers a chunk of the stream, and returns the gRPC messages that are now complete. */
+  /** Returns the messages that this chunk completes. */
   read(chunk: Buffer): Buffer[] {
     this.#chunks.push(chunk)
     this.#bytes += chunk.length

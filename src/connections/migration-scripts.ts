@@ -4,10 +4,7 @@ import { postgresScript } from './postgres/migration-steps.ts'
 import { sqliteScript } from './sqlite/migration-steps.ts'
 import type { TablesByEngine } from './migration-steps.ts'
 
-/**
- * The types of the SQL scripts, by engine. If the tables have only one migration step, the script is that step's SQL.
- * Its TypeScript type is then the string literal type of that SQL, because earlier releases exported that type.
- */
+/** The script of tables with only one step has the literal type of that step's SQL, because earlier releases exported it. */
 type Scripts<T extends TablesByEngine> = {
   readonly [Engine in keyof TablesByEngine]: T[Engine]['steps'] extends readonly [{ readonly sql: infer Sql }] ? Sql : string
 }

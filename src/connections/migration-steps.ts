@@ -3,6 +3,8 @@
  * `postgres/migration-steps.ts`, `mysql/migration-steps.ts` and `sqlite/migration-steps.ts` run the steps that a
  * database lacks, in order and under a lock, and record the version.
  *
+ * A *version note* stores the version in the comment of a table, or on SQLite in the name of an index.
+ *
  * Invariants:
  * - Each step runs once. The exception is step 1, which runs again on version 1 to create a missing table.
  * - A version is recorded only after all steps up to that version have run.
@@ -12,10 +14,7 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 
 export interface Step {
-  /**
-   * The version of the tables after this step. The step that creates the tables has version 1, and each later step has
-   * a higher version.
-   */
+  /** The version after this step. The step that creates the tables has version 1, and each later step has a higher one. */
   readonly version: number
   /** SQL statements, each terminated by a semicolon. On MySQL, every step after step 1 must be a single statement. */
   readonly sql: string
@@ -27,20 +26,15 @@ export interface Step {
   readonly done?: string
 }
 
-/** Describes how the version of a set of tables is stored and read. */
 export interface VersionRecord {
-  /** The table that stores the version. If this table does not exist, the version is 0. Null if the version is not stored in a table. */
+  /** The table that stores the version, or null if no table does. If this table does not exist, the version is 0. */
   readonly table: string | null
-  /** A SQL expression that returns the schema version of the tables. A NULL result counts as 0. */
+  /** A SQL expression for the version. A NULL result counts as 0. */
   readonly read: string
-  /**
-   * Returns the SQL statements that store the schema version of the tables, each terminated by a semicolon. On MySQL,
-   * it must return at most one statement.
-   */
+  /** Returns the statements that store the version, each terminated by a semicolon. On MySQL, there may be at most one. */
   write(version: number): string
 }
 
-/** The tables of one Headrace component on one engine, with their migration steps. */
 export interface Tables {
   /** The name that error messages use, such as 'the tables of the queue'. */
   readonly name: string
@@ -52,11 +46,7 @@ export interface Tables {
   readonly fromFirstRelease?: { readonly found: string; readonly sql: string }
   /** PostgreSQL only: statements that lock existing tables of an older version. They run before any migration step. */
   readonly beforeUpgrade?: string
-  /**
-   * Where the version of the tables is stored. By default, it is stored in a version note (a comment, or an index name
-   * in SQLite) on the first table of migration step 1, and is dropped with that table. A table without a note has
-   * version 1.
-   */
+  /** By default, the version is in a note on the first table of step 1, and is dropped with it. No note means version 1. */
   readonly record?: VersionRecord
   /**
    * PostgreSQL only: the current definitions of the SQL functions, which are replaced after the migration steps have
@@ -69,16 +59,12 @@ export interface Tables {
   readonly newerCode?: 'data-version'
 }
 
-/** The table definitions of a Headrace component, by database engine. Users create these tables themselves with a SQL script. */
+/** The tables that users create themselves with a SQL script. */
 export type TablesByEngine = Readonly<Record<'postgres' | 'mysql' | 'sqlite', Pick<Tables, 'name' | 'steps'>>>
 
-/** Returns the table version that this release of Headrace requires. */
 export const lastVersion = ({ steps }: Pick<Tables, 'steps'>): number => steps.at(-1)?.version ?? 1
 
-/**
- * Builds the error message for tables that a newer version of Headrace has created. `where` names the database, such as
- * PostgreSQL 'stock'. `version` is a placeholder string if a SQL script fills in the number.
- */
+/** `where` names the database, such as PostgreSQL 'stock'. `version` is a placeholder if a SQL script fills in the number. */
 export const newerVersionMessage = (tables: Tables, where: string, version: number | string): string =>
   `A newer version of Headrace has created ${tables.name} in ${where}: their format is ${version}, and this version supports up to ${lastVersion(tables)}. Use the newer Headrace; nothing was changed.`
 
@@ -91,10 +77,7 @@ interface ErrorExtras {
   readonly cause?: unknown
 }
 
-/**
- * Returns the error that explains why tables of this version cannot be used, or null if they can be used. The tables of
- * the first release have version 0.
- */
+/** Returns null if tables of this version can be used. The tables of the first release have version 0. */
 export function versionRefusal(tables: Tables, where: string, version: number, { details, cause }: ErrorExtras = {}): HeadraceError | null {
   const needed = lastVersion(tables)
   if (version === needed) return null
@@ -109,7 +92,7 @@ export function versionRefusal(tables: Tables, where: string, version: number, {
   )
 }
 
-/** Throws if the tables are newer than the last known migration step. A version that is not a number is also treated as newer. */
+/** A version that is not a number also counts as newer. */
 export function refuseNewer(tables: Tables, where: string, version: number, extras?: ErrorExtras): void {
   if (!(version <= lastVersion(tables))) throw versionRefusal(tables, where, version, extras)
 }
@@ -119,13 +102,9 @@ export interface CreatedTable {
   readonly columns: readonly string[]
 }
 
-/** Matches the start of a line in CREATE TABLE that defines a key or a constraint rather than a column. */
 const notColumn = /^(?:primary key|constraint |unique |key \w+ \()/i
 
-/**
- * Returns the tables that migration step 1 creates with CREATE TABLE IF NOT EXISTS. The parser handles only the simple
- * SQL of Headrace's own migration steps.
- */
+/** Returns the tables that step 1 creates with CREATE TABLE IF NOT EXISTS. Parses only the simple SQL of Headrace's steps. */
 export function createdTables({ steps }: Pick<Tables, 'steps'>): CreatedTable[] {
   // A quoted schema name may contain spaces, and two hyphens that start no comment.
   const sql = steps.find(({ version }) => version === 1)?.sql.replace(/(["`][^"`\n]*["`]\.)|--.*/g, '$1') ?? ''
@@ -154,14 +133,10 @@ export function columnsProbe(tables: Tables): string | null {
   return `${columns.join(',\n  ')}\nfrom ${created.map(({ name }, index) => `${name} t${index}`).join(', ')} where false`
 }
 
-/** Returns the table whose comment (or index name, in SQLite) stores the schema version, unless `tables.record` specifies another place. */
 export const versionNoteTable = (tables: Tables): CreatedTable => createdTables(tables)[0] as CreatedTable
 
-/**
- * Ensures that the SQL ends with a semicolon, so that more statements can follow. The script that creates the fence
- * table has no final semicolon.
- */
+/** Lets more statements follow. The script that creates the fence table has no final semicolon. */
 export const withSemicolon = (sql: string): string => sql.trim().replace(/[^;]$/, '$&;')
 
-/** Quotes a string as a SQL literal. The string must not contain a backslash, because its meaning in MySQL depends on the SQL mode. */
+/** The string must not contain a backslash, because its meaning in MySQL depends on the SQL mode. */
 export const sqlLiteral = (text: string): string => `'${text.replaceAll("'", "''")}'`

@@ -8,10 +8,7 @@
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/**
- * How long a connection may read before it checks again whether its server is read-only, in milliseconds. This is
- * shorter than any switchover.
- */
+/** How long a connection may read before it checks its server again. This is shorter than any switchover. */
 export const readOnlyCheckIntervalMs = 100
 
 /** Converts the error of a write that a read-only server refused into a transient error. */

@@ -21,7 +21,7 @@ interface TlsSetting {
   readonly check?: TlsCheck
   /** True for a value with which libpq does not verify the certificate, such as `require`. */
   readonly lax?: boolean
-  /** True if TLS modes such as `require` (those marked `lax`) keep their libpq meaning and do not force a certificate check. */
+  /** True if the `lax` modes keep their libpq meaning, and do not force a certificate check. */
   readonly libpq?: boolean
   readonly binding?: 'preferred' | 'required'
   readonly direct?: boolean
@@ -79,10 +79,7 @@ const files: Readonly<Record<string, keyof TlsFiles>> = {
   'keyfile': 'key',
 }
 
-/**
- * The fields that `ssl={…}` may contain in addition to `rejectUnauthorized` and `verifyIdentity`. These are the options
- * that every client library passes on to `tls.connect`.
- */
+/** The fields of `ssl={…}` that every client library passes on to `tls.connect`, besides the two that set the check. */
 const inlineNames = ['ca', 'cert', 'key', 'passphrase', 'ciphers', 'minVersion', 'maxVersion']
 
 export const tlsNames: readonly string[] = [...Object.keys(settingsByParameter), ...Object.keys(files), 'sslpassword']

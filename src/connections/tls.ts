@@ -5,10 +5,10 @@ import { type ConnectionOptions, createSecureContext } from 'node:tls'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 
-/** How the server's certificate is verified: not at all ('none'), by its CA only ('authority'), or by its CA and its host name ('name'). */
+/** The server's certificate is verified not at all ('none'), by its CA ('authority'), or by its CA and host name ('name'). */
 export type TlsCheck = 'none' | 'authority' | 'name'
 
-/** The paths of the PEM files for the CA certificate, the client certificate and the client key. */
+/** The paths of PEM files. */
 export interface TlsFiles {
   readonly ca?: string
   readonly cert?: string
@@ -22,7 +22,7 @@ export interface Tls {
   readonly inline: ConnectionOptions
   /** The name of a set of CA certificates that the client library ships with. */
   readonly profile: string | undefined
-  /** PostgreSQL only: true if the login uses channel binding, which ties it to the server's certificate, when the server supports that. */
+  /** PostgreSQL only: true if the login is tied to the server's certificate, when the server supports that. */
   readonly channelBinding: boolean
   /** PostgreSQL only: true if the TLS handshake starts immediately, without first asking the server whether it supports TLS. */
   readonly direct: boolean
@@ -57,10 +57,7 @@ export function tlsOptions<Extra extends object>(server: string, tls: Tls, extra
   return options
 }
 
-/**
- * Returns the server name (SNI) for the handshake, which hosting providers use to select the certificate. An IP address
- * is not sent (RFC 6066, section 3).
- */
+/** Hosting providers select the certificate by this name (SNI). An IP address is not sent (RFC 6066, section 3). */
 export const serverName = (host: string): { readonly servername?: string } => (host === '' || isIP(host) !== 0 ? {} : { servername: host })
 
 function readFiles(server: string, { files, inline }: Tls): { readonly [Name in keyof TlsFiles]: string } {
@@ -81,10 +78,7 @@ function readFiles(server: string, { files, inline }: Tls): { readonly [Name in 
   }
 }
 
-/**
- * A known TLS failure: a pattern for the error message, a description of the problem, and the remedy. Failures are
- * matched by message, because some client libraries pass on nothing else.
- */
+/** A pattern, the problem and the remedy. Failures are matched by message, because some libraries pass on nothing else. */
 type TlsProblem = readonly [RegExp, string, string]
 
 const timeProblems: readonly TlsProblem[] = [
@@ -100,7 +94,7 @@ const timeProblems: readonly TlsProblem[] = [
   ],
 ]
 
-/** Returns the remedy if the client's error message says that a certificate has expired or is not yet valid. Otherwise returns null. */
+/** Returns null unless the message says that a certificate has expired or is not yet valid. */
 export const certificateTimeRemedy = (message: string): string | null =>
   timeProblems.find(([pattern]) => pattern.test(message))?.[2] ?? null
 

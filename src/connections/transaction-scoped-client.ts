@@ -8,7 +8,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 
 /** The names of the client methods that the wrapper intercepts for one driver library. */
 export interface ClientMethods {
-  /** The methods that send to the server or close the session. Includes the methods of the client and of its prepared statements. */
+  /** The methods of the client and of its prepared statements that send to the server or close the session. */
   readonly sends: ReadonlySet<PropertyKey>
   /**
    * The methods that return the client to its pool or close a shared client. App code often calls them out of habit.
@@ -38,10 +38,7 @@ type CheckOpen = (target: object, args: readonly unknown[]) => unknown
 /** The methods that return a prepared statement or a cache of prepared statements. Their results are wrapped too. */
 const prepares = new Set<PropertyKey>(['prepare', 'createTagStore'])
 
-/**
- * Calls `run` with a wrapper of `client`. After `run` has finished, or once `hasEnded` returns true, every call that
- * would send to the server is refused with 'transaction-closed'.
- */
+/** After `run` has finished, or once `hasEnded` returns true, the wrapper refuses to send, with 'transaction-closed'. */
 export async function withScopedClient<Client extends object, T>(
   client: Client,
   methods: ClientMethods,

@@ -14,7 +14,6 @@ import { nearestWord } from '../std/text/nearest-word.ts'
 import type { Tls } from './tls.ts'
 import { normalizeName, isTlsParameter, type Parameter, tlsNames, tlsOf } from './tls-parameters.ts'
 
-/** The URL rules that are specific to one kind of server. */
 export interface UrlDialect {
   /** The URL parameters that the client library reads, in that library's spelling. */
   readonly parameters: readonly string[]
@@ -25,9 +24,8 @@ export interface UrlDialect {
 export interface ServerUrl {
   /** The URL with only those parameters that the client library reads. */
   readonly url: string
-  /** The parameters that the client library reads, by name. */
   readonly parameters: ReadonlyMap<string, string>
-  /** The TLS configuration. False if the URL disables TLS, and undefined if the URL does not specify it. */
+  /** False if the URL disables TLS, and undefined if the URL does not specify it. */
   readonly tls: Tls | false | undefined
 }
 
@@ -45,7 +43,7 @@ const ignoredParameters = new Set(
     .map(normalizeName),
 )
 
-/** Returns true if the parameter's value may be a secret. For example, `ssl={…}` can contain a private key. */
+/** `ssl={…}` can contain a private key. */
 const isSecret = ({ name, value }: Parameter): boolean => /password/i.test(name) || value.startsWith('{')
 
 /**
@@ -62,8 +60,7 @@ export function parseServerUrl(server: string, url: string, { parameters: client
   const clientParameters: string[] = []
   const parameters = new Map<string, string>()
   const tlsParameters: Parameter[] = /^\s*(rediss|amqps):/i.test(base) ? [{ name: 'its scheme', value: 'true' }] : []
-  // If a password contains an unescaped ? or &, the rest of the password looks like a parameter. Error messages must not show
-  // such a parameter's name.
+  // After an unescaped ? or & in a password, the rest looks like a parameter, whose name error messages must not show.
   let mayBeSecret = (query + fragment).includes('@')
   for (const raw of query.split('&').filter((each) => each !== '')) {
     const [name = '', ...rest] = raw.split('=').map((part) => decoded(part.replaceAll('+', ' ')))

@@ -22,24 +22,17 @@ export type Listener = Pick<AddressInfo, 'address' | 'port'>
 
 const keyPattern = /^[\w-]{43}$/
 
-/**
- * Returns the loopback addresses at which local callers can reach a server that listens on the given address. The list
- * is empty if the server does not listen on loopback.
- */
+/** Returns the loopback addresses at which local callers can reach the listener, if there are any. */
 export function loopbacksOf({ address, port }: Listener): Listener[] {
   const addresses = address === '::' ? ['127.0.0.1', '::1'] : address === '0.0.0.0' ? ['127.0.0.1'] : [address.replace(/^::ffff:/i, '')]
   return addresses.filter(isLoopback).map((each) => ({ address: each, port }))
 }
 
-/**
- * Returns the path of the admin key's file as a user would type it in a shell. The path is shown to untrusted clients,
- * so it reveals neither the user's name nor the real directory.
- */
+/** The path is shown to untrusted clients, so it reveals neither the user's name nor the real directory. */
 export function keyFileDisplayPath(listener: Listener): string {
   return `${stateHome() === null ? '~/.local/state' : '$XDG_STATE_HOME'}/headrace/${keyFileName(listener)}`
 }
 
-/** Writes a new admin key to its file and returns the key. Throws if a file system operation fails. */
 export function writeAdminKey(listener: Listener): string {
   const key = randomBytes(32).toString('base64url')
   writeStateFile(keyFileName(listener), `${key}\n`)
@@ -62,18 +55,12 @@ export function writeStateFile(name: string, text: string): string {
   }
 }
 
-/**
- * Reads the admin key that the server accepts from operators. Returns null if the key file is missing, or if another
- * user has created the file or can read it.
- */
+/** Reads the key that the server accepts. Returns null if the file is missing, or if another user created it or can read it. */
 export function readTrustedAdminKey(listener: Listener): string | null {
   return parseKey(readPrivateFile(keyFilePath(listener)) ?? '')
 }
 
-/**
- * Reads the admin key that a client should send, or returns null if there is none. The key's file may belong to another
- * user, for example if the client runs as root.
- */
+/** Reads the key that a client should send. The file may belong to another user, for example if the client runs as root. */
 export function readAdminKey(listener: Listener): string | null {
   try {
     return parseKey(readFileSync(keyFilePath(listener), 'utf8'))

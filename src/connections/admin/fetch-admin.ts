@@ -13,7 +13,7 @@ export interface AdminRequest {
   readonly body?: string | undefined
 }
 
-/** Sends a request to an admin route. `url` is the full URL of the route. Rejects with the same errors as `fetch`. */
+/** Rejects with the same errors as `fetch`. */
 export async function fetchAdmin(url: string, { token, body, ...request }: AdminRequest = {}): Promise<Response> {
   const send = (target: string, secret: string | undefined): Promise<Response> =>
     fetch(target, {
@@ -27,8 +27,7 @@ export async function fetchAdmin(url: string, { token, body, ...request }: Admin
   const local = findLocalNode(url)
   if (local === null) return send(url, token)
   if (token !== undefined) {
-    // Try the given token first, and fall back to the user's admin key for the local node after a 403. A token from the
-    // environment may be meant for other nodes.
+    // A token from the environment may be meant for other nodes, so a 403 falls back to the admin key.
     const response = await send(url, token)
     if (response.status !== 403) return response
     await response.body?.cancel()

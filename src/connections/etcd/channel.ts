@@ -22,7 +22,7 @@ import { logIn, type Request } from './requests.ts'
 import type { Cluster, Member } from './url.ts'
 import { createFrameDecoder, Message, messageBytesMax } from './protobuf.ts'
 
-/** The maximum memory that Node.js may use for the HTTP/2 session, in megabytes. Above this limit, Node.js refuses new streams. */
+/** Above this limit, Node.js refuses new streams. */
 const sessionMegabytesMax = (2 * messageBytesMax) / 2 ** 20
 
 export interface Stream {
@@ -32,13 +32,10 @@ export interface Stream {
 }
 
 export class Channel {
-  /** The name of the etcd cluster member for error messages, in the form 'etcd at host:port'. */
+  /** The member's name in error messages, in the form 'etcd at host:port'. */
   readonly where: string
   readonly #account: Cluster['account']
-  /**
-   * The headers of every request. With `hasleader`, a member that is cut off from the cluster refuses requests
-   * immediately and cancels its watches, instead of not responding.
-   */
+  /** With `hasleader`, a member that is cut off from the cluster refuses requests and cancels its watches, instead of hanging. */
   readonly #headers: Readonly<Record<string, string>>
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
@@ -80,7 +77,7 @@ export class Channel {
     return this.#isRetired
   }
 
-  /** Keeps the channel open until the returned function is called, even if `retire` takes the channel out of service in the meantime. */
+  /** Keeps the channel open until the returned function is called, even if it is retired in the meantime. */
   retain(): () => void {
     this.#users += 1
     return () => {
@@ -89,7 +86,7 @@ export class Channel {
     }
   }
 
-  /** Stops new requests on this channel, and closes it once it has no users. Responses to requests in flight can still arrive. */
+  /** Responses to requests in flight can still arrive. */
   retire(): void {
     this.#isRetired = true
     if (this.#users === 0) this.#end()
@@ -103,7 +100,7 @@ export class Channel {
     this.#socket.destroy()
   }
 
-  /** Waits until the channel is open and logged in, then calls `use` with the auth token. The token is null if no login is needed. */
+  /** Calls `use` once the channel is open and logged in. The token is null if no login is needed. */
   async withToken<T>(use: (token: string | null) => Promise<T>): Promise<T> {
     this.#token ??= this.#logIn()
     const login = this.#token
@@ -123,7 +120,6 @@ export class Channel {
     }
   }
 
-  /** Sends one request and returns its single response. */
   async request<Response>(request: Request<Response>, token: string | null): Promise<Response> {
     const responses: Response[] = []
     const failure = await this.#send(request, token, 'end', (response) => responses.splice(0, 1, response)).ended

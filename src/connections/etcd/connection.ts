@@ -64,18 +64,16 @@ export interface CallResult<Response> {
 
 type Send<T> = (channel: Channel, token: string | null) => Promise<T>
 
-/** The state that all attempts of one call share. */
 interface Attempts<Result> {
   readonly deadline: number
-  /** True once the call to etcd has finished. If one of its attempts is still in flight and then fails, it is not retried. */
+  /** True once the call has finished. An attempt that fails later is not retried. */
   isDone: boolean
-  /** Functions that release the connections to etcd that are kept open because a timed-out attempt may still get a response. */
+  /** Release the channels that are kept open because a timed-out attempt may still get a response. */
   readonly releases: (() => void)[]
   /** Receives the late response to an attempt that timed out. Null if the call cannot use a late response. */
   readonly onLateResponse: ((response: Result) => void) | null
-  /** How long the next attempt of this etcd call waits for its response. */
   nextTimeoutMs: number
-  /** The indexes of the etcd cluster members that could not be reached. Once the set contains all members, the call fails immediately. */
+  /** The indexes of the members that could not be reached. Once it contains all members, the call fails immediately. */
   readonly unreachable: Set<number>
   hasLostResponse: boolean
   mayBeApplied: boolean
@@ -83,7 +81,7 @@ interface Attempts<Result> {
   bestFailure: Failure | null
 }
 
-/** Creates an etcd connection, which connects when the first call is made. Throws if the options are invalid. */
+/** Connects on the first call. Throws if the options are invalid. */
 export function etcdConnection(options: EtcdConnectionOptions): EtcdConnection {
   const { url = 'etcd://127.0.0.1:2379', prefix = 'headrace/' } = options
   if (typeof prefix !== 'string' || !/^[\w/:.-]{1,64}$/.test(prefix))
@@ -98,10 +96,6 @@ const notSentError = (message: string): HeadraceError =>
 
 const closed = { reason: 'closed', error: () => notSentError('The connection to etcd is closed.') }
 
-/**
- * The error that stops one attempt of an etcd call, if another attempt finished the call while this attempt was waiting
- * for its HTTP/2 connection.
- */
 const callEndedError = new Error('The call has ended.')
 
 export class EtcdConnection {
@@ -110,12 +104,11 @@ export class EtcdConnection {
   readonly #cluster: Cluster
   readonly #lifetime = new Lifetime(closed.error)
   readonly #semaphore = new Semaphore(callsMax)
-  /** The HTTP/2 channel to each member of the etcd cluster, indexed by the member's position in the URL. */
+  /** Indexed by the member's position in the URL. */
   readonly #channels: (Channel | undefined)[] = []
   /** Maps the cancel function of each active watch to the channel that the watch uses. */
   readonly #watches = new Map<() => void, Channel>()
   #memberIndex = 0
-  /** The latency of the most recent response, in milliseconds. */
   #responseMs = 0
 
   constructor(cluster: Cluster, prefix: string, timeoutMs: number) {
@@ -124,22 +117,18 @@ export class EtcdConnection {
     this.timeoutMs = timeoutMs
   }
 
-  /** A signal that is aborted when `close()` is called. */
   get signal(): AbortSignal {
     return this.#lifetime.signal
   }
 
-  /** Creates another connection to the same cluster. The new connection starts with the member that this connection currently uses. */
+  /** Creates another connection to the same cluster, which starts with the current member. */
   duplicate(): EtcdConnection {
     const duplicate = new EtcdConnection(this.#cluster, this.prefix, this.timeoutMs)
     duplicate.#memberIndex = this.#memberIndex
     return duplicate
   }
 
-  /**
-   * Sends a request, with retries, and returns the response. `operation` describes the request in error messages, such
-   * as 'taking a lock'.
-   */
+  /** `operation` describes the request in error messages, such as 'taking a lock'. */
   async call<Response>(operation: string, request: Request<Response>): Promise<Response> {
     return (await this.write(operation, request)).response
   }
@@ -182,9 +171,8 @@ export class EtcdConnection {
   }
 
   /**
-   * Runs one etcd call with retries. `acceptFrom` selects whether a response to any attempt is accepted, or only to the
-   * last attempt. A watch needs the last attempt, because the watch is useless on a gRPC channel that was retired after
-   * a timeout.
+   * `acceptFrom` selects the attempts whose response is accepted. A watch needs the last attempt, because it is useless
+   * on a channel that was retired after a timeout.
    */
   #run<Response>(operation: string, acceptFrom: 'any' | 'last', send: Send<Response>): Promise<CallResult<Response>> {
     return this.#lifetime.call(async () => {
@@ -194,8 +182,7 @@ export class EtcdConnection {
         throw notSentError(`${waitingMax} calls are already queued for etcd, so the call for ${operation} was refused.`)
       // Waiting for the semaphore needs no separate timeout, because every call ahead in the queue has an earlier deadline.
       return this.#semaphore.use(() => {
-        // Do not send a queued call that has almost no time left. Its timeout would make an etcd member that is only busy appear
-        // unresponsive.
+        // Do not send a queued call that has almost no time left. Its timeout would make a busy member appear unresponsive.
         if (!mustWait || deadline - performance.now() >= Math.min(firstAttemptMs, this.timeoutMs) / 2)
           return this.#sendWithRetries(operation, acceptFrom, send, deadline)
         throw notSentError(

@@ -7,12 +7,10 @@ import { tlsFailure } from '../tls.ts'
 const messageCharactersMax = 200
 
 /**
- * The possible reasons why a request to etcd fails. If several attempts of a call fail, the caller gets the failure
- * with the highest `weight`. For example, a cluster member without a leader is more informative than an unreachable
- * member.
+ * If several attempts of a call fail, the caller gets the failure with the highest `weight`. For example, a member
+ * without a leader is more informative than an unreachable member.
  */
 const reasons = {
-  /** No connection to the etcd member could be established. */
   'unreachable': { isRetryable: true, mayBeApplied: false, weight: 1 },
   /** No response arrived, or the response does not say whether the request was applied. */
   'unanswered': { isRetryable: true, mayBeApplied: true, weight: 2 },
@@ -28,10 +26,10 @@ const reasons = {
 
 type Reason = keyof typeof reasons
 
-/** The failure of one attempt to send a request to an etcd member. */
+/** The failure of one attempt. */
 export class Failure extends Error {
   readonly reason: Reason
-  /** True if a retry, on the same or another member of the etcd cluster, may succeed. */
+  /** True if a retry, on the same or another member, may succeed. */
   readonly isRetryable: boolean
   readonly mayBeApplied: boolean
   readonly weight: number
@@ -59,7 +57,6 @@ export const mayBeInFlight = (error: unknown): boolean => fieldOf(fieldOf(error,
 const unavailable = (message: string): HeadraceError => new HeadraceError('engine-unavailable', message)
 const refused = (message: string): HeadraceError => new HeadraceError('engine-refused', message)
 
-/** Creates the failure for an etcd cluster member that cannot be reached. `server` has the form 'etcd at host:port'. */
 export function unreachableFailure(server: string, message: string, isSecure: boolean): Failure {
   const wasReached = !/ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UNREACH|ETIMEDOUT/.test(message)
   const tlsHint = isSecure ? 'If it does not use TLS on that port, turn TLS off in the url.' : 'If it expects TLS, add sslmode=require.'
@@ -84,10 +81,10 @@ export const timeoutFailure = (server: string, timeoutMs: number): Failure =>
       ),
   )
 
-/** The gRPC statuses that indicate a transient problem in an etcd member or in its leader. */
+/** The statuses that indicate a transient problem in a member or in its leader. */
 const transientStatuses: readonly number[] = [grpcStatus.cancelled, grpcStatus.unknown, grpcStatus.deadlineExceeded, grpcStatus.unavailable]
 
-/** Classifies an error response from etcd. Uses the message text if a gRPC status has several meanings or differs between etcd versions. */
+/** Uses the message text if a gRPC status has several meanings, or differs between etcd versions. */
 export function serverFailure(server: string, status: number, message: string, hasAccount: boolean): Failure {
   const text = firstLine(message)
   if (/no leader/.test(message))

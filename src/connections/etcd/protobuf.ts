@@ -43,7 +43,7 @@ function writeVarint(bytes: Buffer, from: number, value: bigint | number | boole
   return bytes.writeUInt8(Number(rest), at)
 }
 
-/** A decoded protobuf message. A field that is absent or has an unexpected wire type reads as its default value, which is 0 or empty. */
+/** A field that is absent or has an unexpected wire type reads as its default value, which is 0 or empty. */
 export class Message {
   readonly #integers = new Map<number, bigint>()
   readonly #parts = new Map<number, Buffer[]>()

@@ -1,10 +1,7 @@
 /** Encodes the etcd v3 API requests that Headrace uses, and decodes their responses. The field numbers come from etcd's `rpc.proto`. */
 import { encode, type Field, type Message } from './protobuf.ts'
 
-/**
- * The maximum number of comparisons in one etcd transaction, and of operations in its success or failure branch. This
- * is the default of etcd's `--max-txn-ops`.
- */
+/** The default of etcd's `--max-txn-ops`, which limits the comparisons of a transaction, and the operations of each branch. */
 export const operationsMax = 128
 
 export interface Request<Response> {
@@ -33,7 +30,7 @@ const revisionOf = (response: Message): bigint => response.message(1).integer(3)
 /** Returns the first key that sorts after all keys with this prefix. The prefix must be ASCII. */
 export const prefixEnd = (prefix: string): string => prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1)
 
-/** Builders for the comparisons of an etcd transaction. A key that does not exist has revision 0 and lease 0. */
+/** The comparisons of a transaction. A key that does not exist has revision 0 and lease 0. */
 export const when = {
   exists: (key: string): Buffer =>
     encode([
@@ -56,7 +53,7 @@ export const when = {
       [6, 0],
       [64, end],
     ]),
-  /** True if the range from `key` (inclusive) to `end` (exclusive) contains keys, and all of them were modified after `revision`. */
+  /** True if that range contains keys, and all of them were modified after `revision`. */
   allChangedAfter: (key: string, end: string, revision: bigint): Buffer =>
     encode([
       [1, 1],
@@ -92,7 +89,7 @@ export function get(key: string, { end, limit, oldestFirst = false }: Range = {}
   return encode([[1, encode(fields)]])
 }
 
-/** Builds a put operation. If `lease` is 'same', the existing key stays attached to its current lease. */
+/** If `lease` is 'same', the existing key stays attached to its current lease. */
 export function put(key: string, value: string | Buffer, lease?: bigint | 'same'): Buffer {
   return encode([[2, encode([[1, key], [2, value], lease === 'same' ? [6, true] : [3, lease]])]])
 }
@@ -100,14 +97,14 @@ export function put(key: string, value: string | Buffer, lease?: bigint | 'same'
 export const remove = (key: string): Buffer => encode([[3, encode([[1, key]])]])
 
 export interface TransactionResponse {
-  /** True if all comparisons (preconditions) of the etcd transaction held. */
+  /** True if all comparisons held. */
   readonly succeeded: boolean
   readonly revision: bigint
-  /** One entry for each operation that etcd executed in the transaction. The entry of a `get` lists the keys that it found. */
+  /** One entry for each executed operation. The entry of a `get` lists the keys that it found. */
   readonly found: readonly (readonly KeyValue[])[]
 }
 
-/** Builds an etcd transaction. The transaction is linearizable, even if it only reads. */
+/** The transaction is linearizable, even if it only reads. */
 export function transaction(
   comparisons: readonly Buffer[],
   success: readonly Buffer[],
@@ -124,17 +121,14 @@ export function transaction(
   }
 }
 
-/**
- * Requests a lease. The response contains the lease id and its duration in seconds. etcd grants a longer duration if
- * the requested duration is shorter than a leader election.
- */
+/** etcd grants a longer duration if the requested duration is shorter than a leader election. */
 export const grantLease = (seconds: number): Request<{ readonly lease: bigint; readonly seconds: number }> => ({
   path: '/etcdserverpb.Lease/LeaseGrant',
   body: encode([[1, seconds]]),
   read: (response) => ({ lease: response.integer(2), seconds: Number(response.integer(3)) }),
 })
 
-/** Renews a lease. The response is true if the lease still exists. */
+/** The response is true if the lease still exists. */
 export const renewLease = (lease: bigint): Request<boolean> => ({
   path: '/etcdserverpb.Lease/LeaseKeepAlive',
   body: encode([[1, lease]]),
@@ -151,7 +145,7 @@ export const ageOfLease = (lease: bigint): Request<number> => ({
   read: (response) => Math.max(0, Number(response.integer(4) - response.integer(3) - 1n)) * 1_000,
 })
 
-/** Authenticates a user. The response is an auth token. */
+/** The response is an auth token. */
 export const logIn = (user: string, password: string): Request<string> => ({
   path: '/etcdserverpb.Auth/Authenticate',
   body: encode([
@@ -162,7 +156,7 @@ export const logIn = (user: string, password: string): Request<string> => ({
 })
 
 export interface WatchResponse {
-  /** The current etcd revision of the cluster member that sent the response. */
+  /** The current revision of the member that sent the response. */
   readonly revision: bigint
   /** The reason why etcd cancelled the watch, or null if the watch is still active. */
   readonly ended: string | null
@@ -172,7 +166,7 @@ export interface WatchResponse {
   readonly changes: readonly KeyValue[]
 }
 
-/** Watches a key. etcd responds once when the watch has been created, and then sends the key's changes after revision `after`. */
+/** etcd responds once when the watch has been created, and then sends the key's changes after revision `after`. */
 export function watchKey(key: string, after: bigint): Request<WatchResponse> {
   const create = encode([
     [1, key],

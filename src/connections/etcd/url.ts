@@ -13,9 +13,9 @@ const defaultPort = 2379
 const membersMax = 16
 
 export interface Member extends Address {
-  /** The etcd member's address as written in the URL, always including the port. */
+  /** As written in the URL, always including the port. */
   readonly address: string
-  /** The options for `tls.connect`, or null for an unencrypted connection. */
+  /** Null for an unencrypted connection. */
   readonly tls: ConnectionOptions | null
 }
 
@@ -30,8 +30,8 @@ const invalid = (reason: string): HeadraceError =>
   })
 
 /**
- * Parses an etcd URL without using `URL`, which accepts only one host. Throws 'option-invalid' or 'option-unknown', or
- * 'engine-refused' if the TLS files are unusable.
+ * Does not use `URL`, which accepts only one host. Throws 'option-invalid' or 'option-unknown', or 'engine-refused' if
+ * the TLS files are unusable.
  */
 export function parseUrl(input: unknown): Cluster {
   if (typeof input !== 'string' || !/^\s*etcd:\/\//i.test(input)) throw invalid('must start with etcd://, also for TLS (?sslmode=require)')

@@ -5,7 +5,7 @@ import { fieldOf } from '../../std/errors/thrown-values.ts'
 
 export type Client = typeof Library
 
-/** Imports the Kafka client library. Throws 'engine-refused' if the library is not installed. */
+/** Throws 'engine-refused' if the library is not installed. */
 export async function loadClient(): Promise<Client> {
   try {
     return await import('@platformatic/kafka')

@@ -26,9 +26,9 @@ import { type Operation, failureOf, refusalOf } from './errors.ts'
 import { formatAddress } from '../../std/net/address.ts'
 import type { Broker, KafkaUrl } from './url.ts'
 
-/** How long a broker stays at the end of the list of candidates after it has failed, in milliseconds. */
+/** How long a broker stays at the end of the list of candidates after it has failed. */
 const failurePenaltyMs = 30_000
-/** A quota counts as active for this long after the last throttle time has ended, in milliseconds. */
+/** A quota counts as active for this long after the last throttle time has ended. */
 const quotaMemoryMs = 300_000
 
 /** The purpose of the connections to coordinators. A waiting fetch or a quota on bytes does not delay their requests. */
@@ -38,10 +38,7 @@ export const defaultClientName = (app: string): string => `headrace-${app}`
 
 export const closedError = (): HeadraceError => new HeadraceError('queue-closed', 'The connection to Kafka is closed.')
 
-/**
- * One Kafka protocol request. The client library rejects if the response contains error codes, and `Session` converts
- * that rejection back into the response.
- */
+/** The library rejects if a response contains error codes, and `Session` converts that rejection back into the response. */
 export type Call<Response> = (api: BrokerApi) => Promise<Response>
 
 export interface ClusterOptions {
@@ -78,7 +75,7 @@ export class Cluster {
     return performance.now() < this.#throttledUntil + quotaMemoryMs
   }
 
-  /** Creates a session, passes it to `open` and returns the result. Closes the session if `open` fails. */
+  /** Closes the new session if `open` fails. */
   async session<T>(app: string, open: (session: Session) => Promise<T>): Promise<T> {
     const session = new Session(this, app, await this.#lifetime.untilClosed(loadClient()))
     session.lifetime.onClose(this.#lifetime.onClose(() => session.close()))
@@ -124,10 +121,7 @@ export class Cluster {
 interface BrokerConnection {
   readonly connection: Connection
   readonly connected: Promise<BrokerApi>
-  /**
-   * The error with which the socket failed. It is saved here because pending calls fail only with a generic error about
-   * a closed connection.
-   */
+  /** The socket's error. Pending calls fail only with a generic error about a closed connection. */
   failure?: unknown
 }
 
@@ -136,7 +130,6 @@ export class Session {
   readonly cluster: Cluster
   readonly client: Client
   readonly #connections = new Map<string, BrokerConnection>()
-  /** The end of the throttle time of each throttled connection. */
   readonly #throttledUntil = new Map<string, number>()
   readonly #app: string
   readonly #clientId: string
@@ -148,10 +141,7 @@ export class Session {
     this.client = client
   }
 
-  /**
-   * Sends a request to a broker. `purpose` selects one of several connections to the same broker. The caller must check
-   * the error codes in the response.
-   */
+  /** `purpose` selects one of several connections to the broker. The caller must check the error codes in the response. */
   async call<Response>(broker: Broker, call: Call<Response>, purpose = ''): Promise<Response> {
     const { url, sasl, timeoutMs, confirmedAddresses } = this.cluster
     const address = formatAddress(broker)
@@ -180,7 +170,6 @@ export class Session {
     }
   }
 
-  /** Waits until no connection of this session is throttled. */
   async waitOutThrottles(): Promise<void> {
     for (const name of this.#throttledUntil.keys()) await this.#waitOutThrottle(name)
   }
@@ -210,12 +199,11 @@ export class Session {
     return controller === undefined ? this.callAny(call) : this.call(controller, call, 'any')
   }
 
-  /** Throws unless the Kafka error code is 0, which means success. */
   check(code: number | undefined, operation: Operation, explanation?: string | null): void {
     if (code !== 0) throw this.refusal(code, operation, explanation)
   }
 
-  /** Creates the error for a Kafka error code. An undefined `code` means that the response lacks the requested item. */
+  /** An undefined `code` means that the response lacks the requested item. */
   refusal(code: number | undefined, operation: Operation, explanation?: string | null): HeadraceError {
     return refusalOf(this.client, code ?? -1, operation, explanation)
   }

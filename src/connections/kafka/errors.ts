@@ -7,7 +7,6 @@ import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import { tlsFailure } from '../tls.ts'
 import type { Client } from './client.ts'
 
-/** The Kafka protocol error codes that Headrace handles individually. */
 export const codes = Object.freeze({
   offsetOutOfRange: 1,
   unknownTopic: 3,
@@ -37,7 +36,7 @@ export interface Operation {
   readonly privileges: string
 }
 
-/** Creates the error for an error code in a broker's response. `explanation` replaces the general description of the code. */
+/** `explanation` replaces the general description of the code. */
 export function refusalOf(
   client: Client,
   code: number,
@@ -73,7 +72,6 @@ export function refusalOf(
   )
 }
 
-/** How a connection to a broker was attempted. */
 export interface Attempt {
   readonly address: string
   readonly mechanism: string | undefined
@@ -116,10 +114,7 @@ export function failureOf(error: unknown, { address, mechanism, hasTls, addressH
   return new HeadraceError('engine-unavailable', `${where} cannot be reached: ${last.replace(/\.$/, '')}.${addressHint || hint}`)
 }
 
-/**
- * Returns the error followed by its chain of causes. For a host name with several addresses, the error contains a list
- * of errors, and the chain continues with the first one.
- */
+/** For a host name with several addresses, an error contains a list of errors, and the chain continues with the first one. */
 function causesOf(error: unknown): unknown[] {
   const causes: unknown[] = []
   for (let each = error; each !== undefined && causes.length < 8; each = fieldOf(each, 'cause') ?? fieldOf(fieldOf(each, 'errors'), '0'))

@@ -12,7 +12,7 @@ export interface KafkaUrl {
   readonly brokers: readonly Broker[]
   readonly sasl: { readonly mechanism: (typeof mechanisms)[number]; readonly username: string; readonly password: string } | undefined
   readonly tls: Tls | undefined
-  /** The values of the URL parameter `mechanism` and of the parameters listed in `extraParameters`, if the URL sets them. */
+  /** The values of `mechanism` and of `extraParameters`, if the URL sets them. */
   readonly parameters: ReadonlyMap<string, string>
 }
 
@@ -20,10 +20,7 @@ const defaultPort = 9092
 
 const invalid = (reason: string): HeadraceError => new HeadraceError('option-invalid', `The url of Kafka ${reason}.`)
 
-/**
- * Parses a Kafka URL. `extraParameters` lists the additional parameters that the caller reads. Throws 'option-invalid'
- * or 'option-unknown', with a message that never quotes the URL.
- */
+/** Throws 'option-invalid' or 'option-unknown', with a message that never quotes the URL. */
 export function kafkaUrl(input: unknown, extraParameters: readonly string[], hasOauth = false): KafkaUrl {
   if (typeof input !== 'string' || !/^\s*kafka:\/\//i.test(input)) throw invalid('must have the form kafka://host:9092,other:9092')
   const { url, parameters, tls } = parseServerUrl('Kafka', input, { parameters: ['mechanism', ...extraParameters] })

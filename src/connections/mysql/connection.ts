@@ -16,7 +16,7 @@ import { coreOf, destroyConnection } from './driver.ts'
 import { errno, errnoOf, type ErrorContext, isLost, isReadOnly, mysqlError } from './errors.ts'
 import { type execute, query, type Result, reportedSettings, rowsOf } from './results.ts'
 
-/** How long an interrupted statement may take to stop before its connection is closed, in milliseconds. */
+/** How long an interrupted statement may take to stop before its connection is closed. */
 const interruptGraceMs = 1_000
 /**
  * The bytes of a packet that are reserved for the protocol command, for the separator after XA START, and for a comment
@@ -24,7 +24,6 @@ const interruptGraceMs = 1_000
  */
 const reservedPacketBytes = 512
 
-/** The time zone of Headrace's sessions. */
 export const utcZone = '+00:00'
 
 export interface RunOptions {
@@ -51,9 +50,9 @@ export interface RunOptions {
 
 /** The state of a connection that persists from one checkout to the next. */
 export interface ConnectionState {
-  /** The session's idle timeout on the server, in seconds. Null until Headrace has applied its session settings. */
+  /** The session's idle timeout on the server. Null until Headrace has applied its session settings. */
   idleS: number | null
-  /** The session's idle timeout inside a transaction, in seconds. Null if the server's default applies. */
+  /** The session's idle timeout inside a transaction. Null if the server's default applies. */
   branchIdleS: number | null
   /** The session's original SQL mode, which determines how the app's statements are meant to be interpreted. */
   sqlMode: ReadonlySet<string>
@@ -63,27 +62,19 @@ export interface ConnectionState {
   zone: string | null
   /** The session's `max_allowed_packet`. The server sets this limit at login, and it cannot change afterwards. */
   packetBytesMax: number
-  /** True if the session has `sql_safe_updates` on. */
   safeUpdates: boolean
   readOnly: boolean
   /** The session's access mode before Headrace changed it. Null until the first change. */
   originalAccessMode: 'read only' | 'read write' | null
   lockWaitS: number | null
-  /**
-   * The deployment that this session works for. The session advertises it by holding a named lock, which other sessions
-   * can look up on the server.
-   */
+  /** The deployment that this session works for. Other sessions can look it up, because the session holds a named lock. */
   owner: string | null
-  /**
-   * The name of a lock that only this session holds, which identifies the session across all servers. Null if the
-   * server does not support named locks.
-   */
+  /** A lock that only this session holds, and that identifies it across all servers. Null if the server has no named locks. */
   sessionLockName: string | null
-  /** The `performance.now()` time until which the connection assumes, without checking, that no switchover has replaced its server. */
+  /** The `performance.now()` time until which the connection assumes that no switchover has replaced its server. */
   trustedUntil: number
-  /** True if the optimizer trace is on. Null while that is unknown. */
+  /** Null while it is unknown whether the optimizer trace is on. */
   isTraced: boolean | null
-  /** The value that each setting of the session should have. */
   readonly expectedSettings: Map<string, string>
   /** The settings for which the server has reported another value than the expected one. */
   readonly changedSettings: Set<string>
@@ -91,16 +82,13 @@ export interface ConnectionState {
 
 export interface ConnectionHost {
   readonly context: ErrorContext
-  /** Stops the connection's current statement by sending KILL QUERY on another connection. Rejects if that fails. */
+  /** Sends KILL QUERY on another connection. Rejects if that fails. */
   killQuery(connection: Connection): Promise<void>
   release(connection: Connection, isReusable: boolean): void
 }
 
 export class Connection {
-  /**
-   * An XA START or START TRANSACTION that will be sent in the same round trip as the next statement. Used only with
-   * pools that allow multiple statements per call.
-   */
+  /** An XA START or START TRANSACTION that is sent with the next statement, if the pool allows multiple statements per call. */
   pendingBegin: string | null = null
   /** Statements that follow `pendingBegin`. They precede every call until `check` has accepted their results, and fail it otherwise. */
   pendingFence: { readonly statements: readonly string[]; check(results: readonly Result[]): void } | null = null
@@ -122,12 +110,10 @@ export class Connection {
     this.#host = host
   }
 
-  /** The server's id for this connection. */
   get id(): number {
     return this.client.threadId
   }
 
-  /** True if the connection has failed or was closed, and cannot run any more statements. */
   get lost(): boolean {
     return this.#lost
   }
@@ -136,25 +122,18 @@ export class Connection {
     return (coreOf(this.client).config.clientFlags & 2) !== 0
   }
 
-  /** Interrupts the statement in flight, if there is one. */
   interrupt(): void {
     this.#interrupt?.('transaction-closed')
   }
 
-  /**
-   * Returns true if the text fits into one packet. A UTF-16 code unit needs at most three bytes in UTF-8, so the exact
-   * size of most texts does not have to be computed.
-   */
+  /** A UTF-16 code unit needs at most three bytes in UTF-8, so the exact size of most texts does not have to be computed. */
   fits(text: string): boolean {
     const pendingBytes = (this.pendingBegin?.length ?? 0) + (this.pendingFence?.statements.join('; ').length ?? 0)
     const bytesMax = this.state.packetBytesMax - reservedPacketBytes - pendingBytes
     return text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax
   }
 
-  /**
-   * Runs one or more statements, and throws a `HeadraceError` on failure. If the text is empty, only
-   * the pending statements are sent.
-   */
+  /** Throws a `HeadraceError` on failure. If the text is empty, only the pending statements are sent. */
   async run(text: string, options: RunOptions): Promise<Result[]> {
     const context: ErrorContext = {
       ...this.#host.context,
@@ -190,8 +169,7 @@ export class Connection {
       if (!HeadraceError.is(error) && isLost(error)) this.#lost = true
       // In a session that is deliberately read-only, as for queries, a refused write is a permanent error.
       if (!isReadOnly(error) || this.state.readOnly) throw mysqlError(error, context)
-      // Do not reuse this connection. After a failover the address may point to another server, and only a new connection reaches
-      // that server.
+      // After a failover the address may point to another server, and only a new connection reaches that server.
       this.#tainted = true
       throw transientReadOnlyError(mysqlError(error, context))
     }
@@ -212,7 +190,7 @@ export class Connection {
     options.checkOpen?.()
   }
 
-  /** Checks whether the server accepts writes. If the server is read-only, the connection will not return to its pool. */
+  /** If the server is read-only, the connection will not return to its pool. */
   async acceptsWrites(timeoutMs: number): Promise<boolean> {
     const text = 'select @@global.read_only or @@global.innodb_read_only as read_only'
     const acceptsWrites = Number(rowsOf((await this.run(text, { timeoutMs, interruptible: false }))[0])[0]?.['read_only']) === 0
@@ -261,8 +239,7 @@ export class Connection {
         else detach(kill(error))
       }
       const kill = async (error: HeadraceError): Promise<void> => {
-        // The statement may finish before the KILL arrives. Wait for the KILL anyway, because it could otherwise interrupt the
-        // next statement.
+        // The statement may finish first. Wait for the KILL anyway, because it could otherwise interrupt the next statement.
         const ends = await withTimeout(Promise.allSettled([this.#host.killQuery(this), running]), interruptGraceMs)
         if (this.#lost) return
         if (ends === timedOut || ends[0].status === 'rejected') return abandon(error)

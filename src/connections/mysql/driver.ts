@@ -57,7 +57,7 @@ export function destroyConnection(connection: CoreConnection): void {
   connection.stream.destroy(Object.assign(new Error('The connection was closed'), { code: 'PROTOCOL_CONNECTION_LOST' }))
 }
 
-/** Imports `mysql2`. If the library is missing, throws 'engine-refused' with the command that installs it. */
+/** If the library is missing, throws 'engine-refused' with the command that installs it. */
 export async function loadDriver(load: () => Promise<unknown> = () => import('mysql2/promise')): Promise<MysqlDriver> {
   let loaded: unknown
   try {

@@ -11,7 +11,6 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf, isError, textFieldOf } from '../../std/errors/thrown-values.ts'
 
-/** An error that `mysql2` throws. */
 export interface MysqlClientError extends Error {
   readonly errno?: number
   readonly code?: string
@@ -91,7 +90,6 @@ const statementRemedies: ReadonlyMap<number, string> = new Map([
   [errno.readOnlyTransaction, ' A query may only read, so run the statement in a command.'],
 ])
 
-/** Returns the server's error number from a `mysql2` error or a `HeadraceError`, or null if the error has no number. */
 export function errnoOf(error: unknown): number | null {
   const number = HeadraceError.is(error) ? error.details?.['errno'] : fieldOf(error, 'errno')
   if (typeof number !== 'number' || number <= 0) return null
@@ -107,17 +105,10 @@ function imitatesOutage(error: unknown, number: number): boolean {
   return transientErrnos.has(number) || codes.has(number) || readOnly.has(number) || Math.trunc(number / 1_000) === 2
 }
 
-/**
- * The error numbers with which the server aborts a COMMIT in progress: server shutdown, error during COMMIT, query
- * interrupted, connection killed.
- */
+/** The server aborts a COMMIT in progress with these: shutdown, error during COMMIT, query interrupted, connection killed. */
 const endedInCommit = new Set([1053, 1180, errno.interrupted, 1927])
 
-/**
- * Returns true if a COMMIT that failed with this error may still have committed, and false if the server refused the
- * COMMIT. Client-side errors leave the result unknown. They have either no number, or a number from 2000 to 2999, which
- * proxies also pass on.
- */
+/** Client-side errors leave the result unknown. They have no number, or one from 2000 to 2999, which proxies also pass on. */
 export function mayHaveCommitted(error: unknown): boolean {
   const number = errnoOf(error)
   return number === null || Math.trunc(number / 1_000) === 2 || endedInCommit.has(number)
@@ -136,7 +127,7 @@ export function isReadOnly(error: unknown): boolean {
   return readOnly.has(number ?? 0) || (number === 1290 && /read.only/.test(errorMessage(error)))
 }
 
-/** Returns true if the error means that the connection is lost, so that the result of the statement in flight is unknown. */
+/** If the connection is lost, the result of the statement in flight is unknown. */
 export function isLost(error: unknown): boolean {
   if (!isError(error)) return false
   const { fatal, code } = error as MysqlClientError
@@ -154,11 +145,10 @@ export interface ErrorContext {
   readonly statement?: string
   /** True if the statement reads or writes Headrace's own tables. */
   readonly own?: boolean
-  /** True if the error occurred while the connection was being established. */
   readonly connecting?: boolean
 }
 
-/** Converts an error from `mysql2` to a `HeadraceError` that names the database. An existing `HeadraceError` is returned unchanged. */
+/** An existing `HeadraceError` is returned unchanged. */
 export function mysqlError(error: unknown, context: ErrorContext): HeadraceError {
   if (HeadraceError.is(error)) return error
   const { name, address } = context
@@ -174,8 +164,7 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
   }
   const failure = number === 0 ? tlsFailure(`MySQL '${name}' at ${address}`, errorMessage(error), details) : null
   if (failure !== null) return failure
-  // The account lacks the privilege for XA RECOVER. Replace MySQL's message, which misleadingly reports a fatal error and advises
-  // checking the data.
+  // The account lacks the privilege for XA RECOVER. MySQL misleadingly reports a fatal error, and advises checking the data.
   if (number === errno.xaFailed && context.statement === 'xa recover')
     return new HeadraceError(
       'engine-refused',
@@ -221,8 +210,7 @@ export function mysqlError(error: unknown, context: ErrorContext): HeadraceError
  * in the message text, where they appear in the same order in every language.
  */
 function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: MysqlClientError): string[] | null {
-  // The name of the constraint or column is the last quoted string in the error message. An earlier quoted string may be the
-  // offending value.
+  // The last quoted string names the constraint or column. An earlier one may be the offending value.
   const quoted = /'([^']*)'[^']*$/.exec(sqlMessage)?.[1] ?? ''
   switch (number) {
     case errno.duplicateKey:
@@ -254,10 +242,7 @@ function violatedNames(number: number, { sqlState = '', sqlMessage = '' }: Mysql
   return sqlState.startsWith('22') ? [] : null
 }
 
-/**
- * Detects that the server is reachable but requires a login method that the client refuses. Returns a text with the
- * requirement and the remedy, or null for any other error.
- */
+/** Returns the requirement and the remedy if the server requires a login method that the client refuses, and otherwise null. */
 function loginFailure(error: unknown): string | null {
   const message = errorMessage(error)
   if (message.includes('allowPublicKeyRetrieval')) return `requires the full password, as it does after each restart. ${plainLoginRemedy}`
@@ -265,7 +250,7 @@ function loginFailure(error: unknown): string | null {
   return `requires an authentication method that the client refuses: ${firstLine(message)} Give the account another authentication plugin, or add sslmode=require and the option from that message to the url.`
 }
 
-/** The remedy for a password login without TLS. The client refuses such a login once the password is no longer in the server's cache. */
+/** The client refuses a password login without TLS once the password is no longer in the server's cache. */
 export const plainLoginRemedy =
   'Encrypt the connection: add sslmode=verify-ca&sslrootcert=FILE to the url, where FILE is the ca.pem of the server. On a network that you trust, you can use allowPublicKeyRetrieval=true instead, but a man in the middle could then read the password.'
 

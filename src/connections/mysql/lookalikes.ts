@@ -11,7 +11,6 @@ import type { ErrorContext } from './errors.ts'
 /** The versions look like "8.0.11-TiDB-v8.5.1", "8.0.30-Vitess" and "8.0.23-PlanetScale". */
 const lookalikes = Object.entries({ TiDB: /-TiDB\b/i, Vitess: /-(?:Vitess|PlanetScale)\b/i })
 
-/** Throws 'engine-refused' if the server is TiDB or Vitess. */
 export function refuseLookalike({ _handshakePacket: handshake }: CoreConnection, { name, address }: ErrorContext): void {
   const version = handshake?.serverVersion ?? ''
   const [lookalike] = lookalikes.find(([, pattern]) => pattern.test(version)) ?? []

@@ -26,24 +26,17 @@ import {
   versionRefusal,
 } from '../migration-steps.ts'
 
-/**
- * The name of the migration lock. It includes the database name because named locks are server-wide, and it is
- * truncated to the limit of 64 characters.
- */
+/** Includes the database name, because named locks are server-wide. A lock's name has at most 64 characters. */
 const lock = "left(concat('headrace ', database()), 64)"
-/** How long a migration script waits for a concurrent migration to release the lock, in seconds. */
+/** How long a migration script waits for a concurrent migration to release the lock. */
 const scriptWaitS = 600
-/**
- * The idle timeout of a migration's session, in seconds. If the migrating process is paused or has died, the server
- * closes the session after this time, which releases the lock.
- */
+/** If the migrating process is paused or has died, the server closes its session after this time, which releases the lock. */
 const idleSMax = 30
 
-/** Returns a SQL condition that is true if the column exists, for use as `done` in a migration step. */
+/** For use as `done` in a step. */
 export const hasColumn = (table: string, column: string): string =>
   `exists (select 1 from information_schema.columns where table_schema = database() and table_name = '${table}' and column_name = '${column}')`
 
-/** Returns how the version of the tables is stored. By default, it is stored in the comment of the first table. */
 function recordOf(tables: Tables): VersionRecord {
   if (tables.record !== undefined) return tables.record
   const { name } = versionNoteTable(tables)
@@ -55,7 +48,7 @@ function recordOf(tables: Tables): VersionRecord {
   }
 }
 
-/** SQL statements with an optional condition under which they run. If `when` is set, `sql` contains at most one statement. */
+/** If `when` is set, `sql` contains at most one statement. */
 interface GuardedStatement {
   readonly sql: string
   readonly when?: string
@@ -78,22 +71,17 @@ function statementsOf(tables: Tables, { version, sql, done }: Step, index: numbe
 }
 
 /**
- * Converts a migration statement and its SQL condition to script text. MySQL has no IF statement outside stored
- * programs, so the script selects the statement as a string and runs it as dynamic SQL. The script's COMMIT statements
- * are for sessions without autocommit: SET locks the rows that it reads, and two sessions that kept those locks would
- * deadlock when they record the version of the tables.
+ * MySQL has no IF statement outside stored programs, so the script selects the statement as a string and runs it as
+ * dynamic SQL. The script's COMMIT statements are for sessions without autocommit: SET locks the rows that it reads,
+ * and two sessions that kept those locks would deadlock when they record the version of the tables.
  */
 const toScript = ({ when, sql }: GuardedStatement): string =>
   when === undefined ? sql : dynamicSql(`if(${when},\n  ${sqlLiteral(sql.trim().replace(/;$/, ''))}, 'do 0')`)
 
-/** Returns a script that evaluates the SQL expression `text` and runs the resulting string as a statement. */
 export const dynamicSql = (text: string): string => `\nset @headrace_step = ${text}; commit;
 prepare headrace_step from @headrace_step; execute headrace_step; deallocate prepare headrace_step; commit;\n`
 
-/**
- * Returns a script that creates or upgrades the tables. The script must run in one session. It is safe to run
- * repeatedly and concurrently, and does not change tables of a newer version.
- */
+/** The script must run in one session. It is safe to run repeatedly and concurrently, and leaves newer tables unchanged. */
 export function mysqlScript(tables: Tables): string {
   const [createSql = '', ...changes] = tables.steps.map((step, index) => statementsOf(tables, step, index).map(toScript).join(''))
   if (changes.length === 0) return createSql
@@ -103,13 +91,10 @@ export function mysqlScript(tables: Tables): string {
 /** Sends one or more statements. Returns the rows if the text is a single statement. */
 type Query = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
-/** Returns a query that selects the version of the tables as `version`. The query fails if the table that stores the version is missing. */
+/** The query fails if the table that stores the version is missing. */
 export const selectVersion = (tables: Tables): string => `select coalesce(${recordOf(tables).read}, 0) as version`
 
-/**
- * Acquires the migration lock. The session holds the lock until it is closed, and may acquire it again. Throws
- * 'sql-busy' if another session holds the lock for longer than `waitS` seconds.
- */
+/** The session holds the lock until it is closed, and may acquire it again. Throws 'sql-busy' after `waitS` seconds. */
 export async function lockMysqlSteps(query: Query, where: string, waitS: number): Promise<void> {
   await query(`set autocommit = 1, wait_timeout = ${idleSMax}`)
   const [got] = await query(`select get_lock(${lock}, ${waitS}) as locked`)
@@ -133,8 +118,7 @@ export async function runMysqlSteps(query: Query, tables: Tables, where: string,
   await lockMysqlSteps(query, where, waitS)
   refuseNewer(tables, where, await version())
   try {
-    // Each migration statement may have a condition that says whether it must run. Evaluate that condition with a query instead
-    // of using PREPARE, which a server refuses once it has reached max_prepared_stmt_count.
+    // Evaluate the condition with a query, because a server refuses PREPARE once it has reached max_prepared_stmt_count.
     for (const { when, sql } of tables.steps.flatMap((step, index) => statementsOf(tables, step, index)))
       if (when === undefined || Number((await query(`select ${when} as due`))[0]?.['due']) === 1) await query(sql)
   } catch (error) {

@@ -15,10 +15,7 @@ export interface PoolLimits {
   readonly connectTimeout: number
 }
 
-/**
- * Creates a pool, which connects only when a connection is requested. Reads the TLS certificates, and throws
- * 'engine-refused' if they are unusable.
- */
+/** The pool connects on demand. Reads the TLS certificates, and throws 'engine-refused' if they are unusable. */
 export function openPool(driver: MysqlDriver, target: MysqlTarget, limits: PoolLimits): Pool {
   return driver.createPool({
     ...target.options(driver),
@@ -63,17 +60,12 @@ export function endPool(pool: Pool): void {
   for (const connection of connections) destroyConnection(connection)
 }
 
-/** The connection options that specify the server's address and the login. */
 const connectionOptionNames = `host port socketPath localAddress stream ssl database user password password2 password3 passwordSha1
   authPlugins enableCleartextPlugin allowPublicKeyRetrieval serverPublicKey`.split(/\s+/)
 
-/**
- * Opens a connection outside the pool, with the pool's address and login. The connection allows multiple statements per
- * call, and keeps the server's default session settings.
- */
+/** Uses the pool's address and login. The connection allows multiple statements, and keeps the server's default settings. */
 export function connectOutsidePool(driver: MysqlDriver, pool: Pool, connectTimeout: number): Promise<Connection> {
-  // Copy the pool's `stream` option only if it is a function that creates a socket. Otherwise the option is a single socket,
-  // which belongs to the pool.
+  // Unless `stream` is a function that creates a socket, it is a single socket, which belongs to the pool.
   const options = Object.entries(configOf(pool).connectionConfig ?? {}).filter(
     ([name, value]) => connectionOptionNames.includes(name) && (name === 'stream' ? typeof value === 'function' : Boolean(value)),
   )
@@ -113,5 +105,4 @@ export function addressOf(pool: Pool): string {
   return `${host}:${port}/${database}${socketSuffix(socketPath)}`
 }
 
-/** Returns true if the pool's connections allow multiple statements per call. */
 export const allowsMultipleStatements = (pool: Pool): boolean => configOf(pool).connectionConfig?.multipleStatements === true

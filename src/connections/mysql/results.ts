@@ -12,7 +12,7 @@ import { recordStringTypes, type StringType } from '../../std/string-columns.ts'
 import { distinctNames } from '../../std/text/distinct-names.ts'
 import type { CoreConnection } from './driver.ts'
 
-/** The options for reading the result of every statement. They override the pool's own settings. */
+/** These override the pool's own settings. */
 const readOptions = Object.freeze({
   supportBigNumbers: true,
   bigNumberStrings: false,
@@ -26,8 +26,8 @@ const readOptions = Object.freeze({
 const defaultCast = (_: unknown, next: () => unknown): unknown => next()
 
 /**
- * Returns the options of one statement. With a list of values, `mysql2` does not look for named placeholders in the
- * text. A pool's `typeCast` function can be overridden only by another function.
+ * With a list of values, `mysql2` does not look for named placeholders in the text. A pool's `typeCast` function can be
+ * overridden only by another function.
  */
 function optionsOf({ config }: CoreConnection, sql: string): QueryOptions {
   const options: QueryOptions = { sql, values: [], ...readOptions }
@@ -70,9 +70,9 @@ function toBytes(value: unknown): SqlValue {
 }
 
 /**
- * Returns a converter for BIT values. The server sends a BIT column as bytes. It may send a BIT expression, such as
- * COALESCE, as decimal digits, and nothing indicates which form it used. A value that is valid in both forms is left as
- * bytes. Values of up to 5 bits are never ambiguous.
+ * The server sends a BIT column as bytes. It may send a BIT expression, such as COALESCE, as decimal digits, and
+ * nothing indicates which form it used. A value that is valid in both forms is left as bytes. Values of up to 5 bits
+ * are never ambiguous.
  */
 function bitsOf({ schema, columnLength: width = 64 }: FieldPacket): Convert {
   return (value) => {
@@ -84,7 +84,7 @@ function bitsOf({ schema, columnLength: width = 64 }: FieldPacket): Convert {
   }
 }
 
-/** The DOUBLE fields whose type `readDoublesAsText` has changed, so that `mysql2` returns their values as strings. */
+/** The fields whose type `readDoublesAsText` has changed. */
 const doubles = new WeakSet<FieldPacket>()
 
 /**
@@ -165,8 +165,7 @@ const shortFloats = new WeakMap<Row[], readonly string[]>()
 export const shortFloatsOf = (rows: Row[]): readonly string[] => shortFloats.get(rows) ?? []
 
 function resultsOf(results: unknown, fields: unknown): Result[] {
-  // For multiple statements, `fields` has one entry per statement. The entry is a list of fields, or undefined if the statement
-  // returns no rows.
+  // For multiple statements, `fields` has a list for each statement, or undefined if the statement returns no rows.
   const isMultiple = Array.isArray(fields) && fields.length > 0 && fields.every((each) => each === undefined || Array.isArray(each))
   if (!isMultiple) return [convertResult(results, fields as FieldPacket[] | undefined)]
   return (results as unknown[]).map((each, index) => convertResult(each, (fields as (FieldPacket[] | undefined)[])[index]))
@@ -209,10 +208,7 @@ interface TrackedResult {
 
 export const changedRows = (result: Result | undefined): number => (result === undefined || Array.isArray(result) ? 0 : result.affectedRows)
 
-/**
- * Returns the number of rows that an UPDATE matched, whether or not it changed them. This is the first number in
- * `info`, in every server language.
- */
+/** Counts the rows that an UPDATE matched, even if unchanged. This is the first number in `info`, in every server language. */
 export function matchedRows(result: Result | undefined): number {
   if (result === undefined || Array.isArray(result)) return 0
   const match = /\d+/.exec(result.info)

@@ -24,17 +24,11 @@ import { rowsOf } from './results.ts'
 import { recordTriggerGrants, reloadPrivileges, roleColumn } from './trigger-privilege.ts'
 import { type ConnectionState, Connection, type ConnectionHost, utcZone } from './connection.ts'
 
-/**
- * The minimum idle timeout of a session on the server, in seconds. The timeout limits how long a connection that was
- * lost in the network keeps its locks.
- */
+/** A session's idle timeout limits how long a connection that was lost in the network keeps its locks. */
 const idleSMin = 300
-/**
- * While callers wait for a connection, the first of them checks at this interval whether a non-essential connection can
- * be closed to make room. In milliseconds.
- */
+/** The first waiting caller checks at this interval whether a non-essential connection can be closed to make room. */
 const spareEveryMs = 250
-/** How long a statement waits for a metadata lock during a schema change, in seconds. */
+/** How long a statement waits for a metadata lock during a schema change. */
 const schemaWaitS = 10
 
 /** The id of the collation utf8mb4_unicode_ci, which is the default of `mysql2`. */
@@ -57,10 +51,7 @@ const syntaxModes = [
 /** The SQL modes that make the server refuse further values. A session keeps these modes too. */
 const refusingModes = ['STRICT_ALL_TABLES', 'NO_ZERO_DATE', 'NO_ZERO_IN_DATE']
 
-/**
- * The assignments for a SET statement that switch the session to utf8mb4. They are needed because a server may ignore
- * the character set that the client requested at login.
- */
+/** Assignments for SET. A server may ignore the character set that the client requested at login. */
 export const inUtf8mb4 = `session character_set_client = utf8mb4, session character_set_results = utf8mb4,
   session collation_connection = if(@@character_set_connection = 'utf8mb4', @@collation_connection, 'utf8mb4_unicode_ci')`
 
@@ -72,8 +63,7 @@ const readOnlyVariableSql = "show session variables where variable_name in ('tra
 
 function sessionSettingsSql(idleS: number, sqlMode: ReadonlySet<string>): string {
   const preservedModes = [...syntaxModes, ...refusingModes].filter((mode) => sqlMode.has(mode))
-  // `mysql2` always enables IGNORE_SPACE, which turns function names into reserved words. Keep that mode only if the server is in
-  // ANSI mode.
+  // `mysql2` always enables IGNORE_SPACE, which turns function names into reserved words. Keep it only in ANSI mode.
   if (sqlMode.has('ANSI')) preservedModes.push('IGNORE_SPACE')
   const settings = {
     sql_mode: `'${['STRICT_TRANS_TABLES', 'ERROR_FOR_DIVISION_BY_ZERO', 'NO_ENGINE_SUBSTITUTION', ...preservedModes].join()}'`,
@@ -100,14 +90,12 @@ export interface ServerInfo {
 
 export interface MysqlSessionsOptions {
   readonly pool: Pool
-  /** The maximum number of connections in use at the same time. */
   readonly max: number
-  /** The limit that the pool shares with other pools. */
   readonly budget: ConnectionBudget | undefined
   readonly context: ErrorContext
   /** When this lifetime ends, the connections in use are closed, and callers that wait for a connection are rejected. */
   readonly lifetime: Lifetime
-  /** The minimum time for which the server must let a connection stay idle, in milliseconds. */
+  /** The minimum time for which the server must let a connection stay idle. */
   readonly idleMsMin: number
   /** Additional select columns for the query that reads the server's properties on the first connection. */
   readonly serverInfoColumns: string
@@ -119,21 +107,15 @@ export interface MysqlSessionsOptions {
   check(connection: Connection): Promise<boolean>
 }
 
-/** The caller's requirements for the connection that it acquires. */
 export interface AcquireOptions {
-  /** The maximum time to wait for a connection. */
   readonly timeoutMs: number
-  /** How long the connection's statements wait for a row lock, in seconds. */
+  /** How long the connection's statements wait for a row lock. */
   readonly lockWaitS: number
-  /**
-   * How long the connection may be idle inside a transaction, in seconds, if the server supports such a timeout. By
-   * default, the normal idle timeout applies.
-   */
+  /** The idle timeout inside a transaction, if the server has such a timeout. By default, the normal idle timeout applies. */
   readonly branchIdleS?: number | null
   readonly readOnly?: boolean
   /** True if the connection must see the latest writes. A server that has become read-only may lack those writes. */
   readonly needsLatestWrites?: boolean
-  /** Aborts the wait for a connection. */
   readonly signal?: AbortSignal | undefined
 }
 
@@ -144,10 +126,7 @@ export class MysqlSessions implements ConnectionHost {
   readonly context: ErrorContext
   readonly #options: MysqlSessionsOptions
   readonly #idleS: number
-  /**
-   * The callers that wait for a connection slot, oldest first. Calling an entry passes the slot of a released
-   * connection to that caller.
-   */
+  /** The callers that wait for a slot, oldest first. Calling an entry passes a released slot to that caller. */
   readonly #waiting = new Set<() => void>()
   readonly #acquired = new Set<Connection>()
   #used = 0
@@ -243,8 +222,7 @@ export class MysqlSessions implements ConnectionHost {
       closeSpare()
       await withTimeout(withAbort(lifetime.untilClosed(slot.promise), signal, refuse), timeoutMs, refuse)
     } catch (error) {
-      // This caller may have been granted a slot in the connection pool in the same turn of the event loop in which its wait
-      // failed. In that case, release the slot.
+      // This caller may have been granted a slot in the same turn of the event loop in which its wait failed.
       if (!this.#waiting.delete(slot.resolve)) this.#releaseSlot()
       // Settle the promise, so that the listeners that were registered for this wait are removed.
       slot.resolve()
@@ -356,8 +334,7 @@ export class MysqlSessions implements ConnectionHost {
       if (!state.readOnly) await run('set session transaction isolation level read committed')
       state.idleS = this.#idleS
     }
-    // Read the server info even if the session is already configured. In a pool that the user passed in, an earlier participant
-    // may have configured the session.
+    // The session may be configured already, by an earlier participant that used the same pool of the user.
     this.#server ??= await readServerInfo(connection, this.#options.serverInfoColumns, timeoutMs)
     if (isNew) await reloadPrivileges(connection, role, this.#server.mariadb, run)
     if (state.lockWaitS !== lockWaitS) {
@@ -379,7 +356,7 @@ export class MysqlSessions implements ConnectionHost {
   }
 }
 
-/** Returns true if the connection can be trusted to see the latest writes, because it is new or its server accepts writes. */
+/** A connection sees the latest writes if it is new, or if its server accepts writes. */
 async function isTrusted(connection: Connection, timeoutMs: number): Promise<boolean> {
   const { state } = connection
   const checkedAt = performance.now()

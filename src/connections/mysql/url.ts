@@ -10,7 +10,7 @@ import type { MysqlDriver } from './driver.ts'
 export interface MysqlTarget {
   /** The host, port, database name and socket, without credentials. */
   readonly address: string
-  /** Returns the connection options. Reads the TLS certificates, and throws 'engine-refused' if they are unusable. */
+  /** Reads the TLS certificates, and throws 'engine-refused' if they are unusable. */
   options(driver: MysqlDriver): ConnectionOptions
 }
 
@@ -35,7 +35,7 @@ const keyRetrieval = 'allowPublicKeyRetrieval'
 /** Servers behind different sockets all have the host localhost, so only this end of their addresses tells them apart. */
 export const socketSuffix = (socketPath: string | undefined): string => (socketPath ? `?socketPath=${socketPath}` : '')
 
-/** Parses a MySQL URL. `server` is the name of the database in error messages. Throws 'option-invalid' or 'option-unknown'. */
+/** `server` is the name of the database in error messages. Throws 'option-invalid' or 'option-unknown'. */
 export function mysqlTarget(server: string, input: string): MysqlTarget {
   const refuse = (reason: string): HeadraceError =>
     new HeadraceError('option-invalid', `The url of ${server} ${reason}: write mysql://user:password@host:port/database.`)
@@ -70,10 +70,7 @@ export function mysqlTarget(server: string, input: string): MysqlTarget {
   }
 }
 
-/**
- * Adds the password from MYSQL_PWD to a URL that has no password, so that the Headrace CLI behaves like MySQL's own
- * tools. `mysql2` does not read this variable.
- */
+/** Adds the password from MYSQL_PWD to a URL without one, as MySQL's own tools do. `mysql2` does not read this variable. */
 export function withMysqlPassword(input: string): string {
   if (urlMistake(input) !== null) return input
   const url = new URL(input.trim())

@@ -13,7 +13,6 @@ import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import type { PoolClient } from 'pg'
 import { serverName } from '../tls.ts'
 
-/** The fields of a `pg` client that are needed to cancel a statement in its session. */
 interface Session {
   readonly host: string
   readonly port: number
@@ -25,10 +24,7 @@ interface Session {
 
 const cancelCode = 80877102
 const sslCode = 80877103
-/**
- * How long the connection of a cancel request stays open while a connection pooler waits for an unresponsive server, in
- * milliseconds. This wait does not keep the process alive.
- */
+/** How long a cancel request waits while a pooler waits for an unresponsive server. This does not keep the process alive. */
 const proxiedMsMax = 60_000
 
 /**

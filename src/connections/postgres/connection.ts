@@ -31,12 +31,9 @@ import {
 import type { PreparedStatements } from './prepared-statements.ts'
 import { builtInTypes, queryAsText } from './result-parsing.ts'
 
-/** How long a cancel request may take before the connection is destroyed, in milliseconds. */
+/** How long a cancel request may take before the connection is destroyed. */
 const cancelTimeoutMs = 1_000
-/**
- * The server enforces the statement timeout itself. The client waits this many milliseconds longer, so that the
- * server's timeout error can arrive.
- */
+/** The server enforces the statement timeout itself. The client waits this much longer, so that the error can arrive. */
 export const deadlineGraceMs = 1_000
 
 /** A SQL condition that is true if the server is read-only, regardless of this session's own settings. */
@@ -73,22 +70,18 @@ export interface ServerInfo {
 export interface ClientState {
   readonly serverInfo: ServerInfo
   readonly prepared: PreparedStatements
-  /**
-   * The SQL that applied the session's current settings. Null if the session has the server's defaults, and an empty
-   * string if its settings are unknown.
-   */
+  /** The SQL that applied the session's settings. Null for the server's defaults, and '' if the settings are unknown. */
   settings: string | null
   /** True if app code has had direct access to the `pg` client. */
   wasExposed: boolean
-  /** The time at which the client connected, from `performance.now()`. */
+  /** A `performance.now()` time. */
   readonly connectedAt: number
-  /** The `performance.now()` time until which the connection assumes, without checking, that no switchover has replaced its server. */
+  /** The `performance.now()` time until which the connection assumes that no switchover has replaced its server. */
   trustedUntil: number
-  /** Notifies the `PostgresConnection` that currently holds the client that the client's connection has failed. */
+  /** Notifies the `PostgresConnection` that currently holds the client. */
   onBroken: ((error?: Error) => void) | null
 }
 
-/** The options that a connection receives from its pool. */
 export interface ConnectionOptions {
   /** The name of the database in error messages. */
   readonly name: string
@@ -98,11 +91,9 @@ export interface ConnectionOptions {
   readonly statementsMax: number
 }
 
-/** The query options with which `pg` returns each row as an array of unparsed values. */
 const textRows = { rowMode: 'array', types: { getTypeParser: () => String } }
 
 export class PostgresConnection {
-  /** The underlying `pg` client. */
   readonly client: PoolClient
   /** True if a query can be sent before the responses to earlier queries have arrived. */
   readonly pipelined: boolean
@@ -148,20 +139,14 @@ export class PostgresConnection {
     return this.#state.serverInfo
   }
 
-  /**
-   * The error that explains why the connection accepts no more queries, or null while it is usable. The error for a
-   * released connection is created lazily, because every transaction releases its connection.
-   */
+  /** Null while the connection is usable. The error for a released connection is lazy, because every transaction releases one. */
   get lost(): HeadraceError | null {
     if (this.#lost === null && this.#done)
       this.#lost = new HeadraceError('engine-unavailable', `The connection to PostgreSQL '${this.#name}' was released or closed.`)
     return this.#lost
   }
 
-  /**
-   * True if the server was found to be read-only. The address may already point to another server, which only a new
-   * connection can reach.
-   */
+  /** The address of a read-only server may already point to another server, which only a new connection can reach. */
   get isReadOnly(): boolean {
     return this.#isReadOnly
   }
@@ -170,26 +155,23 @@ export class PostgresConnection {
     return this.#deadlines.length
   }
 
-  /** The local IP address of the connection, or null for a Unix domain socket. */
+  /** Null for a Unix domain socket. */
   get localAddress(): string | null {
     const { connection } = this.client as { readonly connection?: { readonly stream?: { readonly localAddress?: string } } }
     return connection?.stream?.localAddress ?? null
   }
 
-  /**
-   * The transaction status: 'T' in a transaction, 'E' in a failed transaction, and 'I' outside a transaction. Null if
-   * the `pg` client does not report the status.
-   */
+  /** 'T' in a transaction, 'E' in a failed one, and 'I' outside. Null if the `pg` client does not report the status. */
   get status(): string | null {
     return (this.client as { getTransactionStatus?: () => string | null }).getTransactionStatus?.() ?? null
   }
 
-  /** Sets the listener that is called when the connection is lost. Replaces any previous listener. */
+  /** Replaces any previous listener. */
   onLoss(listener: () => void): void {
     this.#lossListener = listener
   }
 
-  /** Sets the listener that is called when the connection is released or destroyed. Replaces any previous listener. */
+  /** `listener` is called when the connection is released or destroyed. It replaces any previous listener. */
   onEnd(listener: () => void): void {
     this.#endListener = listener
   }
@@ -200,15 +182,11 @@ export class PostgresConnection {
     return Array.isArray(results) ? results : [results]
   }
 
-  /** Runs one statement with parameters. */
   query(text: string, values: readonly unknown[], phase: QueryPhase, deadlineMs: number): Promise<Result> {
     return this.#runWithDeadline(text, phase, deadlineMs, () => this.#send(text, values)) as Promise<Result>
   }
 
-  /**
-   * Runs several statements with parameters in one round trip, and returns their results in order. Execution stops at
-   * the first statement that fails.
-   */
+  /** Runs several statements with parameters in one round trip. Execution stops at the first statement that fails. */
   async sendPipeline(parts: readonly PipelineStatement[], phase: QueryPhase, deadlineMs: number): Promise<Result[]> {
     const { zone } = this.serverInfo
     const inZone = parts.findIndex(({ inOriginalZone }) => inOriginalZone)
@@ -244,20 +222,17 @@ export class PostgresConnection {
     return results.slice(ahead.length)
   }
 
-  /** Checks whether the server has become read-only. A connection that never writes has no other way to detect that. */
+  /** A connection that never writes has no other way to detect that its server has become read-only. */
   async checkReadOnly(deadlineMs: number): Promise<boolean> {
     return this.#recordReadOnly(await this.sendPipeline([readOnlyQuery], 'call', deadlineMs))
   }
 
-  /** Rolls back the open transaction, and closes the connection if ROLLBACK fails. Never rejects. */
+  /** Closes the connection if ROLLBACK fails. Never rejects. */
   rollBack(deadlineMs: number): Promise<unknown> {
     return this.lost === null ? this.script('rollback', 'call', deadlineMs).catch(() => this.destroy()) : Promise.resolve()
   }
 
-  /**
-   * Runs the `settings` SQL unless the session already has those settings. The settings are applied again if the app
-   * may have changed them through the `pg` client.
-   */
+  /** Does nothing if the session already has these settings, unless the app may have changed them through the `pg` client. */
   async applySettings(settings: string, deadlineMs: number): Promise<void> {
     if (this.#state.settings === settings) return
     await this.script(settings, 'statement', deadlineMs)
@@ -266,8 +241,7 @@ export class PostgresConnection {
 
   /** Marks the session's settings as unknown, because app code that gets the `pg` client may change them. */
   invalidateSettings(): void {
-    // Record the session's settings as unknown (an empty string), not as the server's defaults (null), because the settings that
-    // a transaction branch applied are still in the session.
+    // The settings are unknown, and not the server's defaults, because those of a branch are still in the session.
     this.#state.settings &&= ''
     this.#state.wasExposed = true
   }
@@ -287,10 +261,7 @@ export class PostgresConnection {
     return this.#isReadOnly
   }
 
-  /**
-   * Sends the statements one at a time, for clients that do not support pipelines. After a cancellation, the remaining
-   * statements are not sent, just as they would not run in a pipeline.
-   */
+  /** For clients without pipelines. After a cancellation the remaining statements are not sent, as a pipeline would skip them. */
   async #sendOneByOne(parts: readonly PipelineStatement[]): Promise<Result[]> {
     const results: Result[] = []
     try {
@@ -323,8 +294,7 @@ export class PostgresConnection {
     try {
       return await (phase === 'call' && this.serverInfo.proxied ? this.#afterLastCall(send) : send())
     } catch (error) {
-      // If the deadline closed the socket, report the timeout rather than the socket error. For a COMMIT, report that the result
-      // is unknown.
+      // If the deadline closed the socket, report the timeout and not the socket error. The result of a COMMIT is then unknown.
       const lostError = this.lost
       if (lostError?.code === 'engine-timeout') {
         if (phase === 'commit')
@@ -348,8 +318,7 @@ export class PostgresConnection {
         failedPhase === 'statement' || failedPhase === 'read' ? statement : undefined,
       )
       if (isConnectionLost(error)) this.#markLost(postgresError(this.#name, error, 'statement'))
-      // In the 'read' phase, which queries use, the session is deliberately read-only. A refused write then does not mean that
-      // the server is read-only.
+      // In the 'read' phase of queries, the session is deliberately read-only, so a refused write says nothing about the server.
       if (!isRefusedAsReadOnly(error) || phase === 'read') throw withLookalikeNote(translated, this.serverInfo.lookalike)
       this.#isReadOnly = true
       throw transientReadOnlyError(translated)
@@ -370,7 +339,6 @@ export class PostgresConnection {
     return answer
   }
 
-  /** Resolves when no query is in flight on this connection. */
   async settled(): Promise<void> {
     if (this.#deadlines.length > 0) await new Promise<void>((resolve) => this.#idleWaiters.add(resolve))
   }
@@ -398,10 +366,7 @@ export class PostgresConnection {
     this.client.release()
   }
 
-  /**
-   * Closes the connection immediately, even if a query is running. The server then rolls back any transaction that is
-   * not committed or prepared.
-   */
+  /** Closes the connection even if a query is running. The server rolls back a transaction that is not committed or prepared. */
   destroy(): void {
     if (this.#done) return
     this.#finish()
@@ -421,7 +386,7 @@ export class PostgresConnection {
     this.#lossListener?.()
   }
 
-  /** Starts the timer for the oldest pending query. A query's timeout starts to run only when all earlier queries have finished. */
+  /** Only the oldest pending query is timed. A query's timeout starts when all earlier queries have finished. */
   #restartWatchdog(): void {
     this.#watchdog?.()
     this.#watchdog = null
@@ -438,16 +403,13 @@ export class PostgresConnection {
   }
 }
 
-/**
- * Destroys the client's socket. Closing the `pg` client normally would wait for pending responses, and for the server
- * to close its side.
- */
+/** Closing the `pg` client normally would wait for pending responses, and for the server to close its side. */
 export function destroySocket(client: object): void {
   const { connection } = client as { readonly connection?: { readonly stream?: { destroy(): void } } }
   connection?.stream?.destroy()
 }
 
-/** Returns the number of bytes that the client has received from the server, or undefined if the client does not expose that number. */
+/** Returns undefined if the client does not expose that number. */
 export function bytesReadBy(client: object): number | undefined {
   return (client as { readonly connection?: { readonly stream?: { readonly bytesRead?: number } } }).connection?.stream?.bytesRead
 }

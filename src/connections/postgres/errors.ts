@@ -14,10 +14,7 @@ import { stepsRefusedSqlState } from './migration-steps.ts'
 import { tlsFailure } from '../tls.ts'
 import { notNullNames, violationDetails } from '../constraint-violation.ts'
 
-/**
- * The operation during which an error occurred. Some SQLSTATE codes have a different meaning during `prepare`, and a
- * lost connection has a different meaning during `commit`.
- */
+/** Some SQLSTATEs have a different meaning during `prepare`, and a lost connection has a different meaning during `commit`. */
 export type QueryPhase = 'connect' | 'statement' | 'prepare' | 'commit' | 'read' | 'call'
 
 interface PostgresError extends Error {
@@ -67,7 +64,7 @@ function imitatesOutage(error: unknown): boolean {
 
 const isFatal = (error: unknown): boolean => /^(FATAL|PANIC)/.test(textFieldOf(error, 'severity'))
 
-/** Returns true if the connection is lost or about to close. The statement in flight may or may not have taken effect. */
+/** Also true if the connection is about to close. The statement in flight may or may not have taken effect. */
 export function isConnectionLost(error: unknown): boolean {
   if (imitatesOutage(error)) return false
   const code = sqlState(error)
@@ -78,18 +75,12 @@ export function isConnectionLost(error: unknown): boolean {
   return isFatal(error) || /^(08|57P|25P0[34])/.test(code)
 }
 
-/**
- * Returns true if the SQLSTATE of a fatal error says more than that the session has ended. Such a code explains why a
- * connection was refused, or reports a full disk.
- */
+/** A fatal error has a specific cause if its SQLSTATE explains why a connection was refused, or reports a full disk. */
 function hasSpecificCause(code: string, phase: QueryPhase): boolean {
   return phase === 'connect' ? /^(0A|22|28|3D|42|53[123]00|55)/.test(code) : phase !== 'commit' && code === '53100'
 }
 
-/**
- * For each SQLSTATE, the server function that reports that a prepared statement has become unusable. The function name
- * is checked because these SQLSTATEs also have other causes.
- */
+/** The server functions that report an unusable prepared statement. The SQLSTATEs alone also have other causes. */
 const planRoutines: Readonly<Record<string, RegExp>> = {
   // A table that the prepared statement uses has changed.
   '0A000': /^RevalidateCachedQuery$/,
@@ -166,7 +157,7 @@ function isTypeChange(error: unknown, statement: string | undefined): boolean {
   if (statement?.includes(typesCheck) !== true) return false
   const { code, position } = error as PostgresError
   if (code === '42P21') return position !== undefined
-  // If the error has a position in the SQL text, the missing type or collation is named by the statement itself, and not by a trigger.
+  // If the error has a position, the statement itself names the missing type or collation, and not a trigger.
   return code === '42883' ? errorMessage(error).includes('[] pg_catalog.&& ') : code === '42704' && position !== undefined
 }
 
@@ -178,25 +169,18 @@ function lockedRowOf(error: unknown): string | undefined {
   return /^[^\n]*?(\(\d+, ?\d+\))/.exec(textFieldOf(error, 'where'))?.[1]?.replace(' ', '')
 }
 
-/**
- * Returns the table of the locked row that the statement was waiting for when it was aborted. Parses an error context
- * such as `while locking tuple (0,1) in relation "product"`, in any server language.
- */
+/** Parses an error context such as `while locking tuple (0,1) in relation "product"`, in any server language. */
 function lockedTableOf(error: unknown): string | undefined {
   if (!/^(55P03|57014|40P01)$/.test(sqlState(error))) return undefined
   const [line = ''] = textFieldOf(error, 'where').split('\n')
-  // If the statement was not first in the queue for a parent row's lock, the error context shows only the server's internal query
-  // for the foreign key check.
+  // Unless the statement was first in the queue for a parent row's lock, the context shows only the foreign key's query.
   const parent = /SELECT 1 FROM (?:ONLY )?"[^"]+"\."([^"]+)" x WHERE .* FOR KEY SHARE OF x/.exec(line)?.[1]
   if (parent !== undefined) return sqlState(error) === '57014' ? undefined : parent
   const [, before = '', table, after = ''] = /^([^"«»]*)["«»]\s?([^"«»]+?)\s?["«»]([^"«»]*)$/.exec(line) ?? []
   return /\(\d+, ?\d+\)/.test(before + after) ? table : undefined
 }
 
-/**
- * Returns true if a write failed because this server is read-only. A SQL function or a foreign table can raise the same
- * SQLSTATE on a writable server. So this also checks which of PostgreSQL's internal routines raised the error.
- */
+/** A function or a foreign table can raise the same SQLSTATE on a writable server, so the server's routine is checked too. */
 export function isRefusedAsReadOnly(error: unknown): boolean {
   return sqlState(error) === '25006' && /^(?:PreventCommand|$)/.test(textFieldOf(error, 'routine'))
 }
@@ -207,7 +191,7 @@ function exceededLimit(code: string, message: string): string | null {
   return code === 'XX000' && message.startsWith('invalid memory alloc request size') ? 'A value or a row may have at most 1 GiB.' : null
 }
 
-/** Converts an error from the PostgreSQL database `name` to a `HeadraceError`. An existing `HeadraceError` is returned unchanged. */
+/** An existing `HeadraceError` is returned unchanged. */
 export function postgresError(name: string, error: unknown, phase: QueryPhase, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
   const constraint = textFieldOf(error, 'constraint')
@@ -311,8 +295,8 @@ export function postgresError(name: string, error: unknown, phase: QueryPhase, s
     case '53300':
       return make('engine-unavailable', `has too many connections: ${summary}. Raise max_connections, or lower poolMax.`)
     case '53200':
-      // This SQLSTATE does not always mean that there are too many prepared transactions, so check which server function reported
-      // the error. PREPARE TRANSACTION also runs deferred triggers, which can exhaust the lock table and cause the same SQLSTATE.
+      // PREPARE TRANSACTION also runs deferred triggers, which can exhaust the lock table and cause the same SQLSTATE
+      // as too many prepared transactions. So check which server function reported the error.
       return phase === 'prepare' && /^(?:MarkAsPreparing)?$/.test(textFieldOf(error, 'routine'))
         ? make(
             'prepare-full',

@@ -21,20 +21,13 @@ import type { PoolerMode } from './pooler.ts'
 export interface ListenerOptions<Session> {
   /** The listening session is closed when this lifetime ends. */
   readonly lifetime: Lifetime
-  /** The timeout of one statement, in milliseconds. */
   readonly timeoutMs: number
   acquire(): Promise<PostgresConnection>
-  /**
-   * Starts listening for PostgreSQL notifications on a new session. The listener's `ready()` method resolves with the
-   * value that this function returns.
-   */
+  /** Starts listening on a new session. `ready()` resolves with the result. */
   listen(send: (text: string) => Promise<unknown>): Promise<Session>
   onNotification(payload: string): void
   readonly delivery?: DeliveryTest | undefined
-  /**
-   * Returns true if a lost session should be replaced without waiting for the next call of `ready()`. By default, it is
-   * always replaced.
-   */
+  /** Returns true if a lost session should be replaced without waiting for the next `ready()`. Default: always. */
   isWanted?(): boolean
   onLost?(): void
   /** Called when a new session is listening after the previous session was lost. */
@@ -55,7 +48,6 @@ const testRounds = 8
 const selectProcess = 'select pg_backend_pid() as id'
 const reconnectBaseMs = 50
 const reconnectMaxMs = 1_000
-/** The interval between liveness checks of the listening session, in milliseconds. */
 const heartbeatMs = 5_000
 
 export class PostgresListener<Session = void> {
@@ -102,8 +94,7 @@ export class PostgresListener<Session = void> {
       end()
       throw error
     }
-    // After a switchover, the old primary keeps its sessions open but sends them no notifications. So check periodically whether
-    // the server has become read-only.
+    // After a switchover, the old primary keeps its sessions open but sends them no notifications.
     session.every(heartbeatMs, 'idle', () => connection.checkReadOnly(timeoutMs).then((isReadOnly) => isReadOnly && end(), end))
     session.onClose(() => {
       this.#current = null
@@ -126,7 +117,7 @@ export class PostgresListener<Session = void> {
     return false
   }
 
-  /** Reconnects with backoff, and retries after any error. The error is reported only to callers of `ready()` during the failed attempt. */
+  /** Retries after any error, which is reported only to the callers of `ready()` during the failed attempt. */
   #scheduleReconnect(attempt: number): void {
     const { lifetime, isWanted, onReconnected } = this.#options
     lifetime.after(backoffMs(attempt, reconnectBaseMs, reconnectMaxMs), 'idle', () =>

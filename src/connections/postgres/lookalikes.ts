@@ -10,7 +10,7 @@ import { isConnectionLost, postgresError } from './errors.ts'
 
 export type Lookalike = 'CockroachDB' | 'YugabyteDB'
 
-/** Recognises an engine by the result of `version()`, such as "CockroachDB CCL v25.4.0 (…)" or "PostgreSQL 15.12-YB-2025.2.0.0-b0 on …". */
+/** `version()` returns a text such as "CockroachDB CCL v25.4.0 (…)" or "PostgreSQL 15.12-YB-2025.2.0.0-b0 on …". */
 export function lookalikeOf(version: unknown): Lookalike | null {
   if (/^CockroachDB /.test(String(version))) return 'CockroachDB'
   return /^PostgreSQL [\d.]+-YB-/.test(String(version)) ? 'YugabyteDB' : null

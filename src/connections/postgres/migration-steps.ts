@@ -31,7 +31,7 @@ import {
   duplicateTablesMessage,
 } from './schema.ts'
 
-/** The ids of the advisory locks under which migration steps run. Earlier releases acquire the same locks. */
+/** The ids of advisory locks. Earlier releases acquire the same locks. */
 export const stepLocks = {
   locks: '4712061871090715',
   database: '4712061871090716',
@@ -42,17 +42,11 @@ export const stepLocks = {
 /** The SQLSTATE that the migration script raises when it refuses to change the tables. */
 export const stepsRefusedSqlState = 'HR003'
 
-/**
- * Looks up a table only in the schema where CREATE TABLE would create it. A table with the same name later in the
- * search path is a different table.
- */
+/** Looks only where CREATE TABLE would create the table. The same name later in the search path is a different table. */
 const regclassSql = (table: string): string =>
   table.includes('.') ? `to_regclass(${sqlLiteral(table)})` : `to_regclass(quote_ident(current_schema()) || '.${table}')`
 
-/**
- * Returns how the version of the tables is stored. By default, it is stored in the comment of the first table, which
- * any account can read.
- */
+/** By default, the version is stored in the comment of the first table, which any account can read. */
 export function postgresRecord(tables: Tables): VersionRecord {
   return tables.record ?? commentRecord(versionNoteTable(tables).name)
 }
@@ -65,7 +59,7 @@ export function commentRecord(name: string): VersionRecord {
   }
 }
 
-/** Returns a RAISE statement that aborts the migration script. Each % in the message is replaced by one of the `values`. */
+/** Each % in the message is replaced by one of the `values`. */
 export const raise = (message: string, ...values: string[]): string =>
   `raise exception ${[sqlLiteral(message), ...values].join(', ')} using errcode = '${stepsRefusedSqlState}';`
 
@@ -74,11 +68,7 @@ export const raise = (message: string, ...values: string[]): string =>
  * run in that schema.
  */
 export interface SchemaPlacement extends TableGroup {
-  /**
-   * The schema for Headrace's tables. By default, it is the schema of the existing tables that are associated with the
-   * first schema of the search path (see `schema.ts`). If there are no such tables yet, it is the default schema for
-   * new tables.
-   */
+  /** By default, the schema in which the base schema (see `schema.ts`) already has tables, or else the default for new tables. */
   readonly schema: string | undefined
   /**
    * Statements that run if Headrace's tables are about to be created although the search path already finds them in
@@ -86,13 +76,9 @@ export interface SchemaPlacement extends TableGroup {
    * from `headrace_found[1]`.
    */
   readonly beforeSecond?: string
-  /**
-   * Statements that run before Headrace's tables are created, but only if the first schema of the search path has no
-   * such tables yet. Tables in another schema also count if they are associated with that first schema (see
-   * `schema.ts`).
-   */
+  /** Statements that run before the tables are created, if the base schema has no such tables yet, in any schema. */
   readonly beforeFirst?: string
-  /** The privileges that the migration script itself needs on each table. The script fails if row-level security restricts any of them. */
+  /** The privileges that the script itself needs. It fails if row-level security restricts any of them. */
   readonly privileges?: TablePrivileges
 }
 
@@ -106,10 +92,7 @@ export const createSchemaSql = `if to_regnamespace(quote_ident(headrace_schema))
   end;
 end if;`
 
-/**
- * Returns the script parts that select the schema for the tables. The search path is changed only between `enter` and
- * `leave`. If the script fails, the rollback restores the search path.
- */
+/** The search path is changed only between `enter` and `leave`. If the script fails, the rollback restores it. */
 function placementSql(placement: SchemaPlacement): { readonly declare: string; readonly enter: string; readonly leave: string } {
   const { name, table, column, option, schema, beforeSecond, beforeFirst = '', privileges } = placement
   const isMade = hasTables(placement, 'headrace_schema')
@@ -152,14 +135,10 @@ perform set_config('search_path', headrace_path, true);`,
   }
 }
 
-/**
- * Returns a script that creates or upgrades the tables and replaces their functions. The script is safe to run
- * repeatedly and concurrently.
- */
+/** The script also replaces the functions of the tables. It is safe to run repeatedly and concurrently. */
 export function postgresScript(tables: Tables, lock: string = stepLocks.others, placement?: SchemaPlacement): string {
   const { steps, fromFirstRelease, beforeUpgrade, functions = '' } = tables
-  // If the script has no migration steps to choose between and no version to record, return plain statements, which every
-  // migration tool accepts.
+  // Without steps to choose between or a version to record, return plain statements, which every migration tool accepts.
   if (steps.length === 1 && tables.record === undefined && functions === '' && placement === undefined) return (steps[0] as Step).sql
   const record = postgresRecord(tables)
   const { declare = '', enter = '', leave = '' } = placement === undefined ? {} : placementSql(placement)

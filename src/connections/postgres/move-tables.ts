@@ -17,11 +17,11 @@ import {
 import { createSchemaSql } from './migration-steps.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
 
-/** Runs statements in the transaction that moves Headrace's tables to another schema, and returns the rows of the last statement. */
+/** Runs statements in the move's transaction, and returns the rows of the last statement. */
 export type Run = (text: string) => Promise<readonly Readonly<Record<string, unknown>>[]>
 
 export interface MovableTables extends TableGroup {
-  /** The advisory lock to hold while the tables are moved to another schema. It is one of the values in `stepLocks`. */
+  /** The advisory lock to hold during the move, from `stepLocks`. */
   readonly lock: string
   /** The tables, views and standalone sequences to move. Relations that do not exist are skipped. */
   readonly relations: readonly string[]
@@ -36,10 +36,7 @@ export interface MovableTables extends TableGroup {
   readonly isExpected?: boolean
   /** Throws if the tables are in use and must not be moved. Called both before and after the tables are locked. */
   refuseInUse?(run: Run, schema: string): Promise<void>
-  /**
-   * Returns statements to run after the tables have moved to another schema, such as a script that updates the schema
-   * name inside functions.
-   */
+  /** Returns statements to run after the move, such as a script that updates the schema name inside functions. */
   setUpSql?(schema: string): string
 }
 
@@ -51,10 +48,7 @@ export interface Move {
   readonly database: string
 }
 
-/**
- * The roles that hosted databases use for public access. When Headrace's tables are moved to a new schema, these roles
- * are not granted access to it, which puts the tables out of their reach.
- */
+/** The roles that hosted databases use for public access. They get no access to the new schema, and so none to the tables. */
 export const publicRoles = "('anon', 'authenticated')"
 
 /**
@@ -103,7 +97,7 @@ export async function moveTables(run: Run, movable: MovableTables, { to, named, 
 interface TableSet {
   readonly schema: string
   readonly isUsed: boolean
-  /** The objects to move. Views come first, because they depend on tables. */
+  /** Views come first, because they depend on tables. */
   readonly objects: readonly { readonly kind: 'view' | 'table' | 'sequence' | 'function'; readonly name: string }[]
   /** The roles that have privileges on the tables, quoted as SQL identifiers. */
   readonly accounts: readonly string[]

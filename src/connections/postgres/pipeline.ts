@@ -40,12 +40,9 @@ export interface PipelineStatement {
   readonly locks?: object | undefined
   /** True if the statement runs in the session's original time zone, and not in UTC. */
   readonly inOriginalZone?: boolean | undefined
-  /** True for a helper statement that is appended to a pipeline. Error messages quote the preceding statement instead of the helper. */
+  /** True for a statement that is only appended to a pipeline. Error messages quote the preceding statement instead. */
   readonly isAuxiliary?: true
-  /**
-   * The kind of operation, such as 'prepare' or 'commit', that determines how an error of this statement is
-   * interpreted. Set only if it differs from that of the whole pipeline.
-   */
+  /** Determines how an error of this statement is interpreted. Set only if it differs from the phase of the pipeline. */
   readonly phase?: QueryPhase
 }
 
@@ -56,7 +53,6 @@ export function recordFailedStatement(error: unknown, part: PipelineStatement | 
   if (part !== undefined && typeof error === 'object' && error !== null && !isConnectionLost(error)) failedStatements.set(error, part)
 }
 
-/** The subset of the `pg` connection object that this file uses. */
 interface Wire {
   readonly stream: { cork(): void; uncork(): void; destroy(error: Error): void }
   parse(message: { readonly name: string; readonly text: string }): void
@@ -68,10 +64,7 @@ interface Wire {
   on(event: 'parameterDescription', listener: (message: { readonly dataTypeIDs: readonly number[] }) => void): void
 }
 
-/**
- * For each connection, the parameter types in the response that is currently being read. They are collected here
- * because the `pg` client does not pass them to the query.
- */
+/** The parameter types in the response that each connection is reading. The `pg` client does not pass them to the query. */
 const parameterTypes = new WeakMap<object, string | null>()
 
 function requestParameterTypes(wire: Wire, name: string): void {
@@ -82,10 +75,7 @@ function requestParameterTypes(wire: Wire, name: string): void {
   wire.describe({ type: 'S', name })
 }
 
-/**
- * Returns and clears the parameter types that the server reported. Call this as soon as a response ends, because the
- * next response may be read in the same turn of the event loop.
- */
+/** Call this as soon as a response ends, because the next response may be read in the same turn of the event loop. */
 function takeParameterTypes(client: PoolClient): string | null {
   const { connection } = client as unknown as { readonly connection: Wire }
   const types = parameterTypes.get(connection) ?? null
@@ -113,13 +103,10 @@ type PipelineQueryClass = new (
   done: Done,
 ) => { readonly completed: number }
 
-/** The pipeline query classes, keyed by the `Query` class that they extend. An app may have several versions of `pg` installed. */
+/** Keyed by the `Query` class that they extend, because an app may have several versions of `pg` installed. */
 const classes = new WeakMap<QueryClass, PipelineQueryClass>()
 
-/**
- * Returns the pipeline query class for `client`. Returns null if the client lacks the `pg` internals that pipelining
- * needs, in which case statements must be sent one at a time.
- */
+/** Returns null if the client lacks the `pg` internals that pipelining needs. Statements must then be sent one at a time. */
 export function pipelineQueryClassOf(client: PoolClient): PipelineQueryClass | null {
   const { Query } = client.constructor as { readonly Query?: QueryClass }
   const { connection } = client as unknown as { readonly connection?: Partial<Wire> }
@@ -133,7 +120,6 @@ export function pipelineQueryClassOf(client: PoolClient): PipelineQueryClass | n
 
 function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
   return class PipelineQuery extends Query {
-    /** The number of statements in the pipeline that have succeeded so far. */
     completed = 0
     /**
      * Tracing libraries append a comment to the text of a query without a name. OpenTelemetry does so on a plain copy of
@@ -177,8 +163,7 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
           if (rows) wire.describe({ type: 'P', name: '' })
           wire.execute(undefined)
         }
-        // Close unused prepared statements last. With a small cache, a statement that this pipeline executes may have been
-        // evicted to make space for another.
+        // Close unused statements last. With a small cache, a statement that this pipeline executes may have been evicted.
         for (const name of this.#unused) wire.close({ type: 'S', name })
         wire.sync()
       } catch (error) {
@@ -195,7 +180,6 @@ function createPipelineQueryClass(Query: QueryClass): PipelineQueryClass {
   }
 }
 
-/** Sends the statements in `parts` as one pipeline, and resolves with one result per statement. */
 export async function sendPipeline(
   client: PoolClient,
   PipelineQuery: PipelineQueryClass,

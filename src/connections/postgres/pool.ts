@@ -25,7 +25,7 @@ import { guardResultSize } from './size-limits.ts'
 import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 
 export interface PoolOptions extends ConnectionOptions, PoolerOptions {
-  /** The longest wait for a connection to open or to become free, in milliseconds. */
+  /** The longest wait for a connection to open or to become free. */
   readonly connectTimeoutMs: number
   /** SQL that configures the session. It runs once on each new connection, except behind a connection pooler. */
   readonly sessionSettings?: string
@@ -33,22 +33,15 @@ export interface PoolOptions extends ConnectionOptions, PoolerOptions {
   readonly budget?: ConnectionBudget | undefined
 }
 
-/** How long a connection may stay idle in a pool that Headrace created, in milliseconds. */
 const idleMsMax = 60_000
-/**
- * Extra time that is added to the connect timeout, in milliseconds, so that a user-supplied pool with the same timeout
- * reports its own error first.
- */
+/** Added to the connect timeout, so that a user-supplied pool with the same timeout reports its own error first. */
 const poolGraceMs = 50
 
 const clientStates = new WeakMap<object, ClientState>()
-/**
- * Returns an object that identifies the physical connection of `client`. A user-supplied pool may return a new wrapper
- * around the same client each time.
- */
+/** Identifies the physical connection. A user-supplied pool may return a new wrapper around the same client each time. */
 function connectionIdentityOf(client: EventEmitter & { readonly connection?: object }): object {
   if (client.connection !== undefined) return client.connection
-  // If `client` is a wrapper that simply forwards the `on` method to the real `pg` client, calling `on` returns that real client.
+  // If `client` is a wrapper that forwards `on` to the real `pg` client, the call returns that real client.
   const wrapped: typeof client = client.on('end', ignored)
   return wrapped instanceof EventEmitter ? (wrapped.off('end', ignored).connection ?? wrapped) : client
 }
@@ -63,20 +56,16 @@ const serverInfoQuery = {
 }
 
 export class ConnectionPool {
-  /** The lifetime of the pool, which ends when the pool is closed. */
   readonly lifetime: Lifetime
   readonly options: PoolOptions
-  /** The maximum number of connections. Infinity if a user-supplied pool does not expose its limit. */
+  /** Infinity if a user-supplied pool does not expose its limit. */
   readonly max: number
   readonly #pool: Pool
   readonly #plans = new PlanGeneration()
   readonly #acquired = new Set<PostgresConnection>()
   readonly #released = new Wakeup()
   #suspectSince = Number.NEGATIVE_INFINITY
-  /**
-   * All clients of a pool that Headrace created. Each client is tracked from before it connects until its socket is
-   * closed. Null if the user supplied the pool.
-   */
+  /** Each client is tracked from before it connects until its socket is closed. Null if the user supplied the pool. */
   readonly #clients: ReadonlySet<Client> | null
 
   private constructor(pool: Pool, options: PoolOptions, clients: ReadonlySet<Client> | null) {
@@ -90,7 +79,6 @@ export class ConnectionPool {
     guardPoolErrors(pool)
   }
 
-  /** Creates a pool that Headrace owns. Connections are opened on demand. */
   static open(config: PoolConfig, options: PoolOptions, Base = Client): ConnectionPool {
     const clients = new Set<Client>()
     class TrackedClient extends Base {
@@ -118,7 +106,6 @@ export class ConnectionPool {
     return opened
   }
 
-  /** Creates a `ConnectionPool` that takes its connections from a user-supplied pool. */
   static wrap(pool: Pool, options: PoolOptions): ConnectionPool {
     return new ConnectionPool(pool, options, null)
   }
@@ -144,7 +131,7 @@ export class ConnectionPool {
     return this.#clients !== null
   }
 
-  /** Acquires a connection. The caller must release or destroy the connection. */
+  /** The caller must release or destroy the connection. */
   async acquire(): Promise<PostgresConnection> {
     for (;;) {
       this.lifetime.throwIfClosed()
@@ -179,10 +166,7 @@ export class ConnectionPool {
     }
   }
 
-  /**
-   * Closes the pool. Rejects the callers that are waiting for a connection, and waits until all acquired connections
-   * have been returned.
-   */
+  /** Rejects the callers that wait for a connection, and waits until all acquired connections have been returned. */
   close(): Promise<void> {
     return this.lifetime.close(async () => {
       const ended = this.isOwn ? this.#end() : undefined
@@ -232,10 +216,7 @@ export class ConnectionPool {
     }
   }
 
-  /**
-   * Checks out a client within the connect timeout. A pool that Headrace created enforces the timeout itself, but a
-   * user-supplied pool might wait forever.
-   */
+  /** A pool that Headrace created enforces the connect timeout itself, but a user-supplied pool might wait forever. */
   #checkOut(): Promise<PoolClient> {
     const client = this.lifetime.untilClosed(this.#pool.connect(), releaseClient)
     return this.isOwn ? client : withTimeout(client, this.options.connectTimeoutMs + poolGraceMs, throwPoolTimeout, releaseClient)
@@ -288,10 +269,7 @@ export class ConnectionPool {
   }
 }
 
-/**
- * Accepts both the text form and the parsed form of a boolean. Some clients ignore the type parsers of a query, and
- * parse values by their own rules.
- */
+/** Some clients ignore the type parsers of a query, and parse values by their own rules. */
 const isTrue = (value: unknown): boolean => value === 't' || value === true
 
 const releaseClient = (unwanted: PoolClient): void => unwanted.release()
@@ -322,10 +300,7 @@ export function guardPoolErrors(pool: object): void {
   if (pool instanceof EventEmitter && !pool.listeners('acquire').includes(guardClientErrors)) pool.on('acquire', guardClientErrors)
 }
 
-/**
- * Adds an error listener to a client. If the client comes from a pool-like object that emits no 'acquire' events, call
- * this as soon as the client is received.
- */
+/** Call this as soon as a client is received from a pool-like object that emits no 'acquire' events. */
 export function guardClientErrors(client: EventEmitter): void {
   if (guardedClients.has(client)) return
   guardedClients.add(client)

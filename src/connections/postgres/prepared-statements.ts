@@ -17,21 +17,16 @@
  */
 import { randomBytes } from 'node:crypto'
 
-/**
- * The prefix of prepared statement names. It is random because two copies of Headrace in one process may share a
- * user-supplied pool without knowing each other's statements.
- */
+/** Random, because two copies of Headrace in one process may share a user's pool without knowing each other's statements. */
 const namePrefix = `headrace_${randomBytes(3).toString('hex')}_`
 /** No two connections share a name, so a pooler that the user has denied causes an error, and never runs another statement. */
 let nextNumber = 0
 
-/** How long a prepared statement's query plan is used before the statement is prepared again, in milliseconds. */
 const planAgeMaxMs = 30_000
 
-/** The default for the maximum number of prepared statements per connection. */
 export const preparedStatementsMax = 100
 
-/** A counter that all connections of a pool share. Incrementing it invalidates the cached query plans of every connection. */
+/** A counter that all connections of a pool share. Incrementing it after a table has changed invalidates their plans. */
 export class PlanGeneration {
   #generation = 0
 
@@ -39,7 +34,6 @@ export class PlanGeneration {
     return this.#generation
   }
 
-  /** Invalidates all cached query plans. Call this when a table has changed. */
   invalidate(): void {
     this.#generation += 1
   }
@@ -47,31 +41,22 @@ export class PlanGeneration {
 
 interface CachedStatement {
   readonly name: string
-  /**
-   * The state of the prepared statement. 'sent' means that the server has not responded yet. 'doubtful' means that the
-   * statement may or may not exist on the server.
-   */
+  /** 'sent' means that the server has not responded yet, and 'doubtful' that the statement may or may not exist there. */
   state: 'sent' | 'ready' | 'doubtful'
   generation: number
   expiresAt: number
-  /** The types of the statement's parameters, or null if the server has not reported them. */
+  /** The parameter types, or null if the server has not reported them. */
   types: string | null
-  /**
-   * An object that identifies the database locks that the transaction held when this prepared statement was last
-   * parsed. The transaction uses the same object until it releases a lock.
-   */
+  /** The `locks` token of `PipelineStatement` at the time when this statement was last parsed. */
   parsedUnder: object | undefined
 }
 
 /** Describes how to send a statement in a pipeline. */
 export interface StatementUse {
-  /** The name of the prepared statement. Empty if the statement is not cached. */
+  /** Empty if the statement is not cached. */
   readonly name: string
   readonly parse: boolean
-  /**
-   * The statement's entry in the cache of prepared statements, which is marked as confirmed or unconfirmed when the
-   * pipeline finishes. Null if no entry needs an update.
-   */
+  /** The entry to mark as confirmed or unconfirmed when the pipeline finishes. Null if no entry needs an update. */
   readonly cached: CachedStatement | null
   /**
    * The cached parameter types of the prepared statement, set only if they must be checked again. For this check, the
@@ -84,7 +69,7 @@ const uncached: StatementUse = { name: '', parse: true, cached: null }
 
 export class PreparedStatements {
   readonly #plans: PlanGeneration
-  /** The cached statements by SQL text, ordered from least to most recently used. */
+  /** Ordered from least to most recently used. */
   readonly #byText = new Map<string, CachedStatement>()
   /** The names of statements that are no longer used, but may still exist on the server. */
   #unused: string[] = []
@@ -94,9 +79,8 @@ export class PreparedStatements {
   }
 
   /**
-   * Looks up a statement in the cache, and returns how to send it. Each caller passes its own `statementsMax`, because
-   * components that share a user-supplied pool also share its connections. A limit of 0 disables caching. For `locks`,
-   * see `PipelineStatement`.
+   * Each caller passes its own `statementsMax`, because components that share a user-supplied pool also share its
+   * connections. A limit of 0 disables caching. For `locks`, see `PipelineStatement`.
    */
   use(text: string, statementsMax: number, locks?: object): StatementUse {
     if (statementsMax === 0) return uncached
@@ -129,10 +113,7 @@ export class PreparedStatements {
     return { name: cached.name, parse: true, cached }
   }
 
-  /**
-   * The names of the prepared statements to close at the end of the next pipeline. Pass them to `markClosed` after that
-   * pipeline has succeeded.
-   */
+  /** The statements to close at the end of the next pipeline. Pass them to `markClosed` after that pipeline has succeeded. */
   get unused(): readonly string[] {
     return this.#unused
   }
@@ -141,10 +122,7 @@ export class PreparedStatements {
     if (names.length > 0) this.#unused = this.#unused.filter((name) => !names.includes(name))
   }
 
-  /**
-   * Marks cached prepared statements as ready for reuse, after the pipeline that prepared them has succeeded. A
-   * pipeline asks the server for the parameter types of at most one statement, and `types` holds those types.
-   */
+  /** Call this after the pipeline has succeeded. It asks for the parameter `types` of at most one statement. */
   confirm(uses: readonly StatementUse[], types: string | null): void {
     for (const { cached } of uses) {
       if (cached === null) continue
@@ -157,18 +135,12 @@ export class PreparedStatements {
     for (const { cached } of uses) if (cached !== null) cached.state = 'doubtful'
   }
 
-  /**
-   * Invalidates all cached query plans after a table has changed. If several Headrace components share a user-supplied
-   * pool, this invalidates the plans (the `PlanGeneration` counter) of whichever component used this connection first.
-   */
+  /** If several components share a user's pool, this invalidates the plans of the component that used this connection first. */
   invalidatePlans(): void {
     this.#plans.invalidate()
   }
 
-  /**
-   * Forces all cached statements to be prepared again. Call this when the server no longer has some of them, because
-   * other code has closed them on this connection.
-   */
+  /** Forces all statements to be prepared again. Call this when other code has closed some of them on this connection. */
   markAllUnconfirmed(): void {
     for (const cached of this.#byText.values()) if (cached.state === 'ready') cached.state = 'doubtful'
   }

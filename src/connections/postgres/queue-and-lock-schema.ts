@@ -54,10 +54,7 @@ export interface SchemaOptions {
   readonly schema?: string | undefined
 }
 
-/**
- * Throws 'option-invalid' if the schema options are not valid. `owner` names the function that received the options,
- * such as 'postgresQueue'.
- */
+/** Throws 'option-invalid'. `owner` names the function that received the options, such as 'postgresQueue'. */
 export function checkSchemaOptions(owner: string, { headraceSchema, schema }: SchemaOptions): void {
   if (headraceSchema !== undefined && schema !== undefined)
     throw new HeadraceError('option-invalid', `Give ${owner} headraceSchema or schema, not both.`)
@@ -68,10 +65,7 @@ export function checkSchemaOptions(owner: string, { headraceSchema, schema }: Sc
 const base = "'public'"
 const migrated = { name: 'the tables of Headrace', table: 'headrace_meta', column: 'name', option: 'headraceSchema' }
 
-/**
- * Returns a query that finds the schema of the queue or lock tables, which all programs on a database share. Pass its
- * single result row to `sharedLocationOf`.
- */
+/** Pass the single result row of this query to `sharedLocationOf`. */
 export function sharedLocationSql(tables: SharedTables, { headraceSchema, schema = headraceSchema }: SchemaOptions): string {
   const migratedSchema = `(select place from unnest(${schemasFor(migrated, base)}) as place
   where ${hasTables(tables, 'place')} or has_schema_privilege(place, 'create') limit 1)`
@@ -86,10 +80,7 @@ export interface SharedLocation {
   readonly isMade: boolean
 }
 
-/**
- * Returns the location of the queue or lock tables that all programs on a database share, given the result row of
- * `sharedLocationSql`. Throws 'tables-outdated' if two sets of tables exist, or if a second set would be created.
- */
+/** Throws 'tables-outdated' if two sets of tables exist, or if a second set would be created. */
 export function sharedLocationOf(
   tables: SharedTables,
   options: SchemaOptions,
@@ -119,10 +110,7 @@ export function sharedLocationOf(
   return location
 }
 
-/**
- * Returns a query for the tables that row-level security restricts. The query returns one row, whose `hidden` column is
- * the input for `refuseRowSecurity`.
- */
+/** The query returns one row, whose `hidden` column is the input for `refuseRowSecurity`. */
 export function hiddenSql({ relations }: SharedTables, schema: string): string {
   const privileges = Object.fromEntries(relations.map((table) => [table, ['select', 'insert', 'update', 'delete']]))
   return `select ${rowSecuritySql(schema, privileges)} as hidden`
@@ -134,11 +122,7 @@ const raise = (message: string, ...values: string[]): string =>
 const hasDomain = ({ table }: SharedTables): string =>
   `exists (select from pg_type where typnamespace = to_regnamespace(${base}) and typname = '${table}' and typtype = 'd')`
 
-/**
- * Returns a statement that reserves a table's name in `public` while the queue or lock tables are in another schema. It
- * creates a PostgreSQL domain with that name, so that earlier releases cannot create a second set of tables. It does
- * nothing if the account may not create objects in `public`, because that account cannot create tables there either.
- */
+/** Creates the domain. It does nothing if the account may not create objects in `public`, and so no tables either. */
 const reserveNameSql = (tables: SharedTables): string => `do $name$ begin
 if ${schemasFor(tables, base)} <> '{}' and not ${hasTables(tables, base)} and not ${hasDomain(tables)}
   and has_schema_privilege(to_regnamespace(${base})::oid, 'create') then
@@ -179,10 +163,10 @@ ${reserveNameSql(tables)}`
 }
 
 /**
- * Moves the queue or lock tables, which all programs on a database share, to another schema. Call it after `moveTables`
- * has moved Headrace's own tables, in the same transaction. The shared tables are always looked up through the schema
- * `public`. So they move only together with the Headrace tables of an app that uses `public`, and never with those of
- * another app. Throws 'engine-refused' while programs that use the shared tables are connected.
+ * Call this after `moveTables` has moved Headrace's own tables, in the same transaction. The shared tables are always
+ * looked up through the schema `public`. So they move only together with the Headrace tables of an app that uses
+ * `public`, and never with those of another app. Throws 'engine-refused' while programs that use the shared tables are
+ * connected.
  */
 export async function moveSharedTables(run: Run, tables: SharedTables, to: string, database: string): Promise<string[]> {
   const refuseInUse = async (): Promise<void> => {

@@ -17,10 +17,7 @@ where c.oid in (${tables.map((table) => `to_regclass('${table}')`).join(', ')}) 
 
 const componentTables = /\b(?:headrace_(?:queue_\w+|lock\w*|fence)|message_(?:in|out)box(?:_owner)?|saga_(?:run|record|owner|barrier))\b/
 
-/**
- * If the error says that a row-level security policy rejected a row in the table of a Headrace component, returns the
- * name of that table. Returns null for other errors. Works with server messages in any language.
- */
+/** Returns the Headrace table in which a policy rejected a row, or null for other errors. Works in any server language. */
 export function tableRefusedByPolicy(error: unknown): string | null {
   if (fieldOf(error, 'code') !== '42501' || fieldOf(error, 'routine') !== 'ExecWithCheckOptions') return null
   return componentTables.exec(String(fieldOf(error, 'message')))?.[0] ?? null

@@ -2,9 +2,9 @@
  * Determines the schema that contains Headrace's tables. Statements name the schema explicitly, so `search_path` is
  * never changed.
  *
- * Unless an option sets their schema, the tables are associated with one schema of the search path, called the base
- * schema. Either the tables are in the base schema, or they have a location note that names the base schema. A location
- * note is a SQL comment on one table that represents a whole group of tables, such as the queue's tables. So apps with
+ * Unless an option sets their schema, the tables are associated with one schema of the search path, the *base schema*.
+ * Either the tables are in the base schema, or they have a location note that names the base schema. A *location note*
+ * is a SQL comment on one table that represents a whole group of tables, such as the queue's tables. So apps with
  * different search paths never share tables, and a URL is enough to find tables that were moved. New tables go to the
  * schema `headrace`. If the search path starts with a schema other than `public`, such as `shop`, they go to
  * `headrace_shop`.
@@ -13,7 +13,8 @@
  * have created the table in the search path. Untrusted notes are never followed, and do not block an app that already
  * has tables or that names its schema.
  *
- * This file reads only the system catalogs, which every account is allowed to read.
+ * This file reads only the system catalogs, which every account is allowed to read. In its SQL fragments, `schema` and
+ * `base` are SQL expressions.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { sqlLiteral } from '../migration-steps.ts'
@@ -21,23 +22,17 @@ import { isOwnSchemaName, quoteIdentifier } from '../../std/text/sql-names.ts'
 
 /** A group of tables that are always in the same schema. */
 export interface TableGroup {
-  /** The name of this group of tables in error messages, such as 'the tables of the queue'. */
+  /** The name in error messages, such as 'the tables of the queue'. */
   readonly name: string
-  /** The table that represents this group of tables. All other tables of the group are in the same schema as this table. */
+  /** The table that represents the group. */
   readonly table: string
-  /**
-   * The first column of `table`, the table that represents this group of Headrace's tables. The SQL comment on this
-   * column records the schema of the search path for which the tables were created.
-   */
+  /** The first column of `table`. Its comment is the location note. */
   readonly column: string
   /** The name of the option that sets the schema, for error messages. */
   readonly option: string
 }
 
-/**
- * Throws 'option-invalid' unless `name` is a valid schema name. `what` starts the error message, for example "The
- * option 'headraceSchema' of PostgreSQL 'shop'".
- */
+/** Throws 'option-invalid'. `what` starts the message, for example "The option 'headraceSchema' of PostgreSQL 'shop'". */
 export function checkSchemaName(what: string, name: unknown): asserts name is string {
   if (isOwnSchemaName(name) && Buffer.byteLength(name) <= 63 && !name.startsWith('pg_')) return
   throw new HeadraceError(
@@ -57,40 +52,28 @@ export const notePrefix = 'headrace: for the search path '
 const leadingTableSql = ({ table }: TableGroup): string =>
   `pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relname = '${table}' and c.relpersistence <> 't'`
 
-/**
- * Returns a SQL condition that is true if `schema` contains the given group of Headrace's tables. In this function and
- * the following ones, `schema` and `base` are SQL expressions.
- */
 export const hasTables = (group: TableGroup, schema: string): string =>
   `exists (select from ${leadingTableSql(group)} and n.nspname = ${schema})`
 
 const isNoted = (base: string): string => `col_description(c.oid, 1) = '${notePrefix}' || ${base}`
 
 /**
- * Returns a SQL condition that is true if a table's location note (a comment that assigns the table to the schema
- * `base`) can be trusted. That is the case if the table's owner is the current account, may create objects in `base`,
- * or may create schemas. It is also the case if the table is in the default Headrace schema for `base`.
+ * A note is trusted if the table's owner is the current account, may create objects in `base`, or may create schemas.
+ * It is also trusted if the table is in the default schema for `base`.
  */
 const isTrusted = (base: string): string => `(pg_get_userbyid(c.relowner) = current_user
   or coalesce(has_schema_privilege(c.relowner, to_regnamespace(quote_ident(${base}))::oid, 'create'), false)
   or has_database_privilege(c.relowner, current_database(), 'create')
   or n.nspname::text in ('headrace_' || ${base}, 'headrace_' || md5(${base})) or (n.nspname = 'headrace' and ${base} = 'public'))`
 
-/**
- * Returns a SQL array of the schemas that hold Headrace's tables for `base`, a schema of the search path. More than one
- * element means that the tables exist twice, which is an error.
- */
+/** A SQL array of the schemas that hold the tables for `base`. More than one element is an error: the tables exist twice. */
 export const schemasFor = (group: TableGroup, base: string): string =>
   `array(select n.nspname::text from ${leadingTableSql(group)}
   and (n.nspname = ${base} or (${isNoted(base)} and ${isTrusted(base)})) order by 1)`
 
 /**
- * Returns a SQL expression that lists the schemas whose Headrace tables have a comment that assigns them to the schema
- * `base`. Its value is text, or null if there are none.
- *
- * Normally such a comment is trusted only if the role that owns the table has certain privileges (see `isTrusted`).
- * This list also includes tables with untrusted comments. If no comment is trusted, the tables may still be this app's,
- * because a REVOKE may have removed the role's privileges.
+ * Lists the schemas whose location note names `base`, as text, or null. It includes untrusted notes: the tables may
+ * still be this app's, because a REVOKE may have removed the privileges of their owner.
  */
 export const notedFor = (group: TableGroup, base: string): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)} and ${isNoted(base)})`
@@ -98,28 +81,22 @@ export const notedFor = (group: TableGroup, base: string): string =>
 export const untrustedOwnerMessage = ({ name }: TableGroup, schemas: string): string =>
   `${name} in ${schemas}, but their owner may create neither schemas nor tables in the search path, so the tables may belong to someone else. If the tables are yours, set the option 'headraceSchema' to their schema. Otherwise drop them.`
 
-/**
- * Returns a SQL expression that lists all schemas that contain this group of Headrace's tables, as text. Its value is
- * null if there are none.
- */
+/** Lists all schemas that contain the group, as text, or null. */
 export const allSchemas = (group: TableGroup): string =>
   `(select string_agg(n.nspname::text, ' and ' order by n.nspname) from ${leadingTableSql(group)})`
 
 /**
- * A SQL expression for the default schema of Headrace's new tables. It avoids the schema name `headrace` if a role has
- * that name, because the schema would come first in that role's search path and receive all of the role's new tables.
+ * Avoids the schema name `headrace` if a role has that name, because the schema would come first in that role's search
+ * path and receive all of the role's new tables.
  */
 export const defaultSchema = `(case when current_schema() = 'headrace' or (current_schema() = 'public' and to_regrole('headrace') is null) then 'headrace'
   when current_schema() ~ '^[a-z0-9_]{1,54}$' then 'headrace_' || current_schema() else 'headrace_' || md5(current_schema()) end)`
 
-/**
- * A SQL expression for the schema of new tables if no option sets one. It is the default schema, or the first schema of
- * the search path if the account may not create or use the default schema.
- */
+/** The default schema, or the first schema of the search path if the account may not create or use the default schema. */
 export const schemaForNew = `(select case when coalesce(has_schema_privilege(to_regnamespace(wanted)::oid, 'create'), has_database_privilege(current_database(), 'create'))
   then wanted else current_schema()::text end from (select ${defaultSchema} as wanted) as chosen)`
 
-/** Returns a query that finds the schema that contains a group of Headrace's tables. Pass its single result row to `locationOf`. */
+/** Pass the single result row of this query to `locationOf`. */
 export const locationSql = (group: TableGroup, named: string | undefined): string =>
   `select ${named === undefined ? 'false' : hasTables(group, nameLiteral(named))} as is_named, ${schemaForNew} as for_new,
   found.base, to_json(found.schemas)::text as schemas, found.noted
@@ -132,19 +109,14 @@ export interface TableLocation {
   /** The schema that contains the tables, or in which they will be created. */
   readonly schema: string
   readonly isMade: boolean
-  /**
-   * `base` is the schema in the search path that Headrace's tables are assigned to. The tables themselves may be stored
-   * in another schema. `byPath` lists the schemas that store the tables that were found through the search path.
-   */
+  /** The schemas that store the tables that were found through the search path. They may differ from the base schema. */
   readonly byPath: readonly string[]
   readonly base: string | null
 }
 
 /**
- * Returns the location of Headrace's tables, given the result row of `locationSql`. Throws 'tables-outdated' if the
- * search path leads to two sets of tables, or only to tables with an untrusted location note (a comment that links
- * moved tables to their original schema). `database` names the database in error messages, for example "PostgreSQL
- * 'shop'".
+ * Throws 'tables-outdated' if the search path leads to two sets of tables, or only to tables with an untrusted note.
+ * `database` names the database in error messages, for example "PostgreSQL 'shop'".
  */
 export function locationOf(
   group: TableGroup,
@@ -208,10 +180,7 @@ export function rowSecurityMessages(tables: string): { readonly problem: string;
   }
 }
 
-/**
- * Throws 'engine-refused' if row-level security may hide rows. `tables` is the result of `rowSecuritySql`, which is
- * null if no table is affected.
- */
+/** Throws 'engine-refused' unless `tables`, the result of `rowSecuritySql`, is null. */
 export function refuseRowSecurity(database: string, tables: unknown): void {
   if (typeof tables !== 'string') return
   const { problem, remedy } = rowSecurityMessages(tables)

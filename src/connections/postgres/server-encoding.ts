@@ -12,10 +12,7 @@
 import type { PostgresConnection } from './connection.ts'
 
 const beyondAscii = /[\u0080-\uffff]/g
-/**
- * Matches the escapes that `encodeJson` writes. It also matches an escaped backslash, so that the second backslash is
- * not mistaken for the start of an escape.
- */
+/** Matches the escapes of `encodeJson`, and an escaped backslash, whose second half could look like the start of an escape. */
 const escapes = /\\\\|\\uD[89AB][\dA-F]{2}\\uD[C-F][\dA-F]{2}|\\u(?!00[0-7]|D[89A-F])[\dA-F]{4}/g
 /** The prefix that marks a plain text that has been stored as a JSON string. */
 const jsonPrefix = 'headrace-json:'
@@ -23,7 +20,7 @@ const jsonPrefix = 'headrace-json:'
 export class ServerEncoding {
   readonly #characters: ReadonlySet<string> | null
 
-  /** `characters` contains the non-ASCII characters that the encoding supports, or is null if the encoding supports all characters. */
+  /** `characters` are the supported non-ASCII characters, or null if the encoding supports all characters. */
   constructor(characters: ReadonlySet<string> | null) {
     this.#characters = characters
   }
@@ -32,10 +29,7 @@ export class ServerEncoding {
     return this.#characters === null
   }
 
-  /**
-   * Returns equivalent JSON in which the characters that the server cannot store are escaped. For use inside an array
-   * literal, pass a doubled `backslash`.
-   */
+  /** Escapes the characters that the server cannot store. For use inside an array literal, pass a doubled `backslash`. */
   encodeJson(json: string, backslash = '\\'): string {
     const characters = this.#characters
     if (characters === null) return json
@@ -59,8 +53,7 @@ export class ServerEncoding {
     try {
       return JSON.parse(stored.slice(jsonPrefix.length)) as string
     } catch {
-      // The text starts with the prefix that marks JSON-encoded text, but the rest is not valid JSON. So an earlier release
-      // stored it as plain text, and it only happens to begin with that prefix.
+      // An earlier release stored this as plain text, and it only happens to begin with the prefix.
       return stored
     }
   }
@@ -68,16 +61,10 @@ export class ServerEncoding {
 
 export const completeEncoding = new ServerEncoding(null)
 
-/**
- * Escapes all non-ASCII characters, which is safe because every encoding supports ASCII. Use it only for JSON that is
- * never compared as text.
- */
+/** Escapes all non-ASCII characters, which is safe in every encoding. Use it only for JSON that is never compared as text. */
 export const asciiEncoding = new ServerEncoding(new Set())
 
-/**
- * Restores the characters that `ServerEncoding.encodeJson` escaped for the server's encoding. Leaves any output of
- * `JSON.stringify` unchanged.
- */
+/** Reverses `encodeJson`. Leaves any output of `JSON.stringify` unchanged. */
 export const unescapedJson = (json: string): string =>
   json.includes('\\u') ? json.replace(escapes, (found) => (found === '\\\\' ? found : (JSON.parse(`"${found}"`) as string))) : json
 
@@ -102,13 +89,10 @@ begin
 end $$;
 select current_setting('headrace.code_points') as points`
 
-/** The known encodings by name. SQL_ASCII supports all characters, because it stores the received bytes unchanged. */
+/** SQL_ASCII supports all characters, because it stores the received bytes unchanged. */
 const encodings = new Map(['UTF8', 'SQL_ASCII'].map((name) => [name, completeEncoding]))
 
-/**
- * Returns the server's encoding. Queries the server for the supported characters once per process and encoding, and
- * never for UTF8. The connection must not be in a transaction.
- */
+/** Queries the server once per process and encoding, and never for UTF8. The connection must not be in a transaction. */
 export async function encodingOf(connection: PostgresConnection, deadlineMs: number): Promise<ServerEncoding> {
   const name = connection.serverInfo.encoding
   let encoding = encodings.get(name)

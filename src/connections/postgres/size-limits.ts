@@ -14,7 +14,7 @@ const parametersMax = 65_535
  * their number as a signed 16-bit integer, and throws an uncaught exception if it is negative.
  */
 export const describedParametersMax = 32_767
-/** The maximum size of a statement's values. The server accepts messages of up to 1 GiB, which includes six bytes per parameter. */
+/** The server accepts messages of up to 1 GiB, which includes six bytes per parameter. */
 const valueBytesMax = 2 ** 30 - 2 ** 20
 
 type Values = readonly (string | Buffer | null)[]

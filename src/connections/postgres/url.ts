@@ -59,7 +59,7 @@ export function postgresSettings(server: string, input: string, leniency?: { rea
   const tls = inUrl ?? (mode === '' || mode === 'allow' ? undefined : tlsOf('The environment', [{ name: 'PGSSLMODE', value: mode }]))
   if (tls === undefined) return () => ({ connectionString: url })
   if (tls === false) return () => ({ connectionString: url, ssl: false })
-  // Pass the host to TLS explicitly. When the host is an IP address, some versions of `pg` check the certificate against 'localhost'.
+  // Without an explicit host, some versions of `pg` check the certificate of an IP address against 'localhost'.
   const host = parameters.get('host') || new URL(url).hostname.replace(/^\[|\]$/g, '') || process.env['PGHOST']
   return () => ({
     connectionString: url,

@@ -42,7 +42,6 @@ export interface RedisConnectionOptions {
   readonly connectionName?: string | undefined
 }
 
-/** The names of the Redis connection options, for engines that accept them in addition to their own options. */
 export const redisConnectionOptions = ['url', 'client', 'timeoutMs', 'connectTimeoutMs', 'connectionName']
 
 /** A Lua script, and the SHA-1 digest under which the server caches it. */
@@ -67,10 +66,7 @@ interface PendingCall {
   readonly id: number
   readonly operation: string
   readonly deadline: number
-  /**
-   * True if the call uses the connection's main Redis client. False if it uses a pub/sub subscriber client, or the
-   * client of a single Redis Cluster node.
-   */
+  /** False if the call uses a subscriber, or the client of a single node of a cluster. */
   readonly isMain: boolean
   readonly reject: (error: HeadraceError) => void
 }
@@ -84,24 +80,19 @@ export class RedisConnection {
   readonly keyPrefix: string
   readonly database: number
   readonly timeoutMs: number
-  /** The lifetime of the connection. All work that runs on the connection stops when this lifetime ends. */
   readonly lifetime = new Lifetime(() => this.#closedError())
   readonly #owned: boolean
   readonly #connectTimeoutMs: number
   readonly #evalsha: Unpipelined
   readonly #eval: Unpipelined
   readonly #subscribers = new Set<RedisClient>()
-  /**
-   * The calls that are waiting for a response. All calls have the same timeout, so they expire in the order in which
-   * they started. A single timer for the oldest call is therefore enough.
-   */
+  /** All calls have the same timeout, so they expire in order, and a single timer for the oldest call is enough. */
   readonly #pending = new InFlightMap<number, PendingCall>()
   #nextCallId = 0
   #cancelTimeout: (() => void) | null = null
   #lastError: Error | null = null
   /** The corked socket, and the number of calls in the current burst so far and at its next write. */
   #corked: { readonly stream: Redis['stream']; calls: number; writeAt: number } | null = null
-  /** True if the client's current connection has reached the 'ready' state. */
   #wasReady: boolean
   #replicaReconnectAt = Number.NEGATIVE_INFINITY
   /** The number of bytes that the socket had read when a call first timed out. Used to detect a stalled connection. */
@@ -143,17 +134,14 @@ export class RedisConnection {
     this.#wasReady = this.client.status === 'ready'
   }
 
-  /** Runs a call on the client, with the timeout. `operation` describes the call in error messages, for example 'taking a lock'. */
+  /** `operation` describes the call in error messages, for example 'taking a lock'. */
   call<T>(operation: string, run: (client: RedisClient) => Promise<T>): Promise<T> {
     if (this.lifetime.isClosed) return Promise.reject(this.#closedError())
     this.#corkUntilNextTick()
     return this.#trackCall(operation, run(this.client), true)
   }
 
-  /**
-   * Applies the timeout and the error translation to a Redis call that was made on a subscriber connection, or on the
-   * client of a single master node (from `masters`).
-   */
+  /** Applies the timeout and the error translation to a call on a subscriber, or on a client from `masters`. */
   withTimeout<T>(operation: string, work: Promise<T>): Promise<T> {
     return this.lifetime.isClosed ? this.lifetime.untilClosed(work) : this.#trackCall(operation, work, false)
   }
@@ -218,8 +206,7 @@ export class RedisConnection {
     if (stream === undefined || stream.destroyed) return
     this.#corked = { stream, calls: 1, writeAt: firstWriteCalls }
     stream.cork()
-    // This callback runs after the promise callbacks that are currently queued, so the Redis calls that they make are sent in the
-    // same socket write.
+    // This runs after the promise callbacks that are already queued, so their calls share the socket write.
     process.nextTick(() => {
       this.#corked = null
       stream.uncork()
@@ -255,7 +242,7 @@ export class RedisConnection {
     return client
   }
 
-  /** Returns a client for each server that accepts writes. The masters of a cluster are known only after the cluster client is ready. */
+  /** The masters of a cluster are known only after its client is ready. */
   masters(): Redis[] {
     return this.cluster ? (this.client as Cluster).nodes('master') : [this.client as Redis]
   }
@@ -274,7 +261,7 @@ export class RedisConnection {
     return new HeadraceError('engine-unavailable', `${where} cannot be reached while ${operation}: ${reason}`)
   }
 
-  /** Closes the subscribers, and also the client unless the user supplied it. Calls in flight are rejected with 'engine-unavailable'. */
+  /** Closes the subscribers, and the client unless the user supplied it. Calls in flight fail with 'engine-unavailable'. */
   close(): Promise<void> {
     return this.lifetime.close(() => {
       this.#cancelTimeout?.()
@@ -305,10 +292,7 @@ export class RedisConnection {
     )
   }
 
-  /**
-   * Returns the reason for a failed call. When the connection breaks, ioredis rejects queued calls with a generic
-   * message about its retry limit. The last connection error is more useful in that case.
-   */
+  /** When the connection breaks, ioredis rejects queued calls with a generic message. The last connection error says more. */
   #reason(message: string): string {
     return firstLine(
       this.#lastError !== null && /max retries per request|Connection is closed/.test(message) ? errorMessage(this.#lastError) : message,
@@ -321,7 +305,7 @@ export class RedisConnection {
 
   #onReady = (): void => {
     this.#wasReady = true
-    // Clear the last error, so that an old error, such as a rejected certificate, is not reported as the cause of a later disconnect.
+    // An old error, such as a rejected certificate, must not be reported as the cause of a later disconnect.
     this.#lastError = null
   }
 
@@ -338,10 +322,7 @@ export class RedisConnection {
     if (isReadOnly(errorMessage(error))) this.#reconnectFromReplica()
   }
 
-  /**
-   * Reconnects after the server has turned out to be a replica, because the address may point to the new primary by
-   * now. A cluster client needs no help, because it tracks its masters itself.
-   */
+  /** The address may point to the new primary by now. A cluster client needs no help, because it tracks its masters itself. */
   #reconnectFromReplica(): void {
     const now = performance.now()
     if (this.cluster || this.lifetime.isClosed || this.client.status !== 'ready' || now - this.#replicaReconnectAt < reconnectMaxMs) return

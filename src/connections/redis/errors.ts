@@ -2,10 +2,7 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 
-/**
- * Returns the `HeadraceError` for an error reply of the server, or null if `error` is not such a reply. `server` names
- * the server in the message.
- */
+/** Returns null if `error` is not an error reply. `server` names the server in the message. */
 export function redisRefusal(server: string, operation: string, error: unknown): HeadraceError | null {
   const message = errorMessage(error)
   if (/^(WRONGPASS|NOAUTH|ERR invalid password|ERR AUTH|ERR Client sent AUTH)/.test(message)) {
@@ -47,13 +44,9 @@ export function redisRefusal(server: string, operation: string, error: unknown):
   return null
 }
 
-/**
- * Returns true for the error messages that only a replica sends. The match is not limited to the start of the message,
- * because Redis 6 puts the location in a script before the error.
- */
+/** Only a replica sends these errors. Redis 6 puts the location in a script before them, so they may not start the message. */
 export const isReadOnly = (message: string): boolean => /(^|-)(READONLY|MASTERDOWN) /.test(message)
 
-/** Returns the first line of a server message, truncated to 200 characters. */
 export function firstLine(message: string): string {
   const line = (message.split('\n')[0] ?? '').trim().slice(0, 200)
   return /[.!?]$/.test(line) ? line : `${line}.`

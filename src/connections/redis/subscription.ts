@@ -14,15 +14,12 @@ import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { RedisClient, RedisConnection } from './connection.ts'
 
-/** The interval between pings on a subscriber connection, in milliseconds. A connection can break without any error or close event. */
+/** A connection can break without any error or close event, so it is pinged. */
 const heartbeatMs = 5_000
 
 export interface SubscriptionEvents {
   message(channel: string, text: string): void
-  /**
-   * Called when the subscription becomes active, both initially and after a reconnect. Messages that were published
-   * while it was inactive are missed.
-   */
+  /** Called initially and after each reconnect. Messages that were published in the meantime are missed. */
   onListening?(): void
   onLost?(): void
 }
@@ -37,7 +34,7 @@ export class RedisSubscription {
   #subscribing: Promise<void> | null = null
   #isListening = false
 
-  /** `operation` describes the subscription in error messages, for example 'listening for locks'. Throws if the connection is closed. */
+  /** `operation` names the subscription in errors, for example 'listening for locks'. Throws if the connection is closed. */
   constructor(connection: RedisConnection, operation: string, channels: readonly string[], events: SubscriptionEvents) {
     this.#connection = connection
     this.#operation = operation
@@ -54,10 +51,7 @@ export class RedisSubscription {
     return this.#isListening
   }
 
-  /**
-   * Resolves when the subscription is active. Rejects with the error that currently prevents this, but the subscription
-   * keeps retrying in the background.
-   */
+  /** Rejects with the error that currently prevents listening, but the subscription keeps retrying in the background. */
   ready(): Promise<void> {
     return this.#connection.withTimeout(this.#operation, this.#subscribe())
   }

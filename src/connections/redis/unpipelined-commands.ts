@@ -9,7 +9,7 @@ import type { Cluster, Redis } from 'ioredis'
 
 type Send = (...args: readonly (string | number | Buffer)[]) => Promise<unknown>
 
-/** Two functions that send the same Redis command. `text` returns the strings of the reply as text, and `bytes` returns them as buffers. */
+/** `text` returns the strings of the reply as text, and `bytes` returns them as buffers. */
 export type Unpipelined = Readonly<Record<'text' | 'bytes', Send>>
 
 export function unpipelined(client: Redis | Cluster, command: string): Unpipelined {

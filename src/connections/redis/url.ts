@@ -13,7 +13,7 @@ const dialect = {
   profiles: ['RedisCloudFixed', 'RedisCloudFlexible'],
 }
 
-/** Parses a Redis URL. The returned `address` contains no credentials, so it is safe to use in error messages. */
+/** The returned `address` contains no credentials, so it is safe to use in error messages. */
 export function parseUrl(input: string): { readonly url: string; readonly address: string; readonly options: Pick<RedisOptions, 'tls'> } {
   let parsed: URL
   try {

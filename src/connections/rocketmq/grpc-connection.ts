@@ -12,7 +12,7 @@ import { FrameDecoder, frame, grpcHeaders, grpcStatus, readStatus } from '../grp
 import { serverName, type Tls, tlsOptions } from '../tls.ts'
 import { type Address, formatAddress } from '../../std/net/address.ts'
 
-/** The maximum size of one response. It allows for 32 messages of 4 MiB each, plus a margin. */
+/** Allows for 32 messages of 4 MiB each, plus a margin. */
 const responseBytesMax = 160 * 1024 ** 2
 
 export class GrpcConnection {
@@ -77,7 +77,7 @@ export class GrpcConnection {
   }
 }
 
-/** Splits a gRPC response into its messages. Returns null unless the response consists of complete, uncompressed frames. */
+/** Returns null unless the response consists of complete, uncompressed frames. */
 function decodeMessages(response: Buffer): Buffer[] | null {
   const decoder = new FrameDecoder(responseBytesMax, Error)
   try {

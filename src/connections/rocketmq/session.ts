@@ -31,7 +31,7 @@ export interface Call<Response> {
   readonly method: string
   readonly request: { serializeBinary(): Uint8Array }
   readonly responseType: { deserializeBinary(bytes: Uint8Array): Response }
-  /** How long the proxy may delay its response (long polling), in milliseconds. This time is added to the timeout. */
+  /** How long the proxy may delay its response (long polling). This time is added to the timeout. */
   readonly holdMs?: number
 }
 
@@ -50,7 +50,7 @@ export class Session {
   readonly #name = clientName()
   /** The connection to use for new calls, by proxy address. */
   readonly #connections = new Map<string, GrpcConnection>()
-  /** The time of the last failure, by RocketMQ proxy address. A call goes to the proxy whose last failure is the oldest. */
+  /** By proxy address. A call goes to the proxy whose last failure is the oldest. */
   readonly #failedAt = new Map<string, number>()
 
   constructor(url: RocketmqUrl, timeoutMs: number) {
@@ -58,7 +58,7 @@ export class Session {
     this.#timeoutMs = timeoutMs
   }
 
-  /** Makes a call to one of the RocketMQ proxies. The caller must check the status in each response. */
+  /** Calls one of the proxies. The caller must check the status in each response. */
   async call<Response>(proxies: readonly Address[], { method, request, responseType, holdMs = 0 }: Call<Response>): Promise<Response[]> {
     this.lifetime.throwIfClosed()
     const failedAt = (each: Address): number => this.#failedAt.get(formatAddress(each)) ?? 0
@@ -80,10 +80,7 @@ export class Session {
     }
   }
 
-  /**
-   * Returns the queues of a topic, grouped by broker. Queries the RocketMQ proxies in turn until one responds. Throws
-   * 'engine-refused' if the topic does not preserve message order.
-   */
+  /** Asks the proxies in turn until one responds. Throws 'engine-refused' if the topic does not preserve message order. */
   async routes(topic: string, use: 'read' | 'write'): Promise<Route[]> {
     const { proxies } = this.#url
     const request = new service.QueryRouteRequest().setTopic(client.createResource(topic)).setEndpoints(endpointsOf(proxies))
@@ -105,8 +102,9 @@ export class Session {
         'engine-refused',
         `The RocketMQ topic '${topic}' does not preserve order. Create it with -a +message.type=FIFO.`,
       )
-    // A RocketMQ proxy that is embedded in a broker reaches only that broker. So if the brokers advertise different proxy
-    // addresses, use those addresses. If all brokers advertise the same proxies, the addresses in the URL are more reliable.
+    // A proxy that is embedded in a broker reaches only that broker. So if the brokers advertise different proxy
+    // addresses, use those addresses. If all brokers advertise the same proxies, the addresses in the URL are more
+    // reliable.
     const differ = new Set(all.map((queue) => proxiesOf(queue).map(formatAddress).join())).size > 1
     return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
       .map(([broker, own]) => ({ broker, proxies: differ ? proxiesOf(own[0]) : proxies, queues: own }))
@@ -131,8 +129,7 @@ export class Session {
       'x-mq-client-id': this.#name,
       'x-mq-request-id': randomUUID(),
       'x-mq-date-time': now,
-      // Send the same client language header as the official RocketMQ client does. Older RocketMQ proxies reject the value that
-      // stands for Node.js.
+      // Send the same language as the official client. Older proxies reject the value that stands for Node.js.
       'x-mq-language': 'HTTP',
       ...(login && {
         authorization: `MQv2-HMAC-SHA1 Credential=${login.accessKey}, SignedHeaders=x-mq-date-time, Signature=${client.sign(login.secret, now)}`,

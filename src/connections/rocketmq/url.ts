@@ -16,10 +16,7 @@ const defaultPort = 8081
 
 const invalid = (reason: string): HeadraceError => new HeadraceError('option-invalid', `The url of RocketMQ ${reason}.`)
 
-/**
- * Parses a RocketMQ URL. `extraParameters` names the query parameters that the caller reads. Throws 'option-invalid' or
- * 'option-unknown', with a message that never quotes the URL.
- */
+/** Throws 'option-invalid' or 'option-unknown', with a message that never quotes the URL. */
 export function rocketmqUrl(input: unknown, extraParameters: readonly string[]): RocketmqUrl {
   if (typeof input !== 'string' || !/^\s*rocketmq:\/\//i.test(input)) throw invalid('must have the form rocketmq://host:8081,other:8081')
   if (hasUnescapedPassword(input)) throw invalid('has ? or # before its @: in a secret, write %3F and %23')

@@ -14,7 +14,7 @@ const primary = { busy: 5, locked: 6, readonly: 8, ioerr: 10, corrupt: 11, full:
 /** The message of both SQLITE_CORRUPT and SQLITE_CORRUPT_VTAB. */
 export const malformedMessage = 'database disk image is malformed'
 
-/** Maps SQLite's error messages (sqlite3_errstr) to result codes. The driver provides no code for errors from `all` and `iterate`. */
+/** The result codes by message (sqlite3_errstr). The driver provides no code for errors from `all` and `iterate`. */
 const messages: Readonly<Record<string, number>> = {
   'database is locked': primary.busy,
   'database table is locked': primary.locked,
@@ -27,10 +27,7 @@ const messages: Readonly<Record<string, number>> = {
   'file is not a database': primary.notadb,
 }
 
-/**
- * SQLITE_CORRUPT_VTAB. This code does not mean that the file is damaged: ordinary statements can leave the index of a
- * virtual table inconsistent with its content.
- */
+/** SQLITE_CORRUPT_VTAB does not mean a damaged file: ordinary statements can make the index of a virtual table inconsistent. */
 export const corruptVirtualTable = 267
 const virtualTableRemedy =
   ". The index of a virtual table does not match its content. Rebuild the index, as with the 'rebuild' command of FTS5."
@@ -68,7 +65,7 @@ function codeOf(primaryCode: number): ErrorCode {
   }
 }
 
-/** Converts a SQLite error about the file `name` to a `HeadraceError`. An error that is already a `HeadraceError` is returned unchanged. */
+/** An existing `HeadraceError` is returned unchanged. */
 export function sqliteError(name: string, error: unknown, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
   const { errcode, sqliteExtendedCode } = error as SqliteError
@@ -103,15 +100,14 @@ function violatedNames(extended: number, message: string): string[] | null {
   const index = /^index '(.*)'$/.exec(what)
   if (index !== null) return index.slice(1)
   if (what.startsWith('headrace_')) return null
-  // SQLite does not quote the names. With two dots, the first part may be a table, or the schema in a name such as `billing.invoice`.
+  // SQLite does not quote the names. With two dots, the first part may be a table, or a schema as in `billing.invoice`.
   const [first = '', second, third] = (what.split(', ')[0] ?? '').split('.')
   const readings: [prefix: string, table: string][] = [[first, first]]
   if (second !== undefined && third !== undefined) readings.push([`${first}.${second}`, second])
   const names = readings.flatMap(([prefix, table]) => {
     const columns = what.slice(prefix.length + 1).split(`, ${prefix}.`)
     if (kind === 'NOT NULL') return notNullNames(table, columns.join())
-    // SQLite reports the columns of a violated key, but never its name. So also return the name that PostgreSQL and Prisma would
-    // give the key.
+    // SQLite reports only the columns of a violated key. So also return the name that PostgreSQL and Prisma would give it.
     return [what, primaryKeys.includes(extended) ? `${table}_pkey` : `${table}_${columns.join('_')}_key`]
   })
   return [...new Set(names)]
@@ -120,10 +116,7 @@ function violatedNames(extended: number, message: string): string[] | null {
 /** The extended result codes SQLITE_CONSTRAINT_PRIMARYKEY and SQLITE_CONSTRAINT_ROWID. */
 const primaryKeys = [1_555, 2_579]
 
-/**
- * The result codes that may indicate a failed fsync: SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error for
- * which the driver reports no extended code.
- */
+/** SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error for which the driver reports no extended code. */
 const syncFailures: readonly unknown[] = [1_034, 1_290, primary.ioerr]
 
 export function mayBeFailedSync({ details }: HeadraceError): boolean {

@@ -19,8 +19,7 @@ export function lockFile(path: string, guarded?: string): () => void {
     database = openToWrite(path)
     inheritPermissions(path, guarded)
     database.exec('pragma busy_timeout = 0; pragma journal_mode = memory; pragma synchronous = off')
-    // Record the process id, so that a process that fails to get the lock can report the holder. `user_version` can be read even
-    // while the file is locked.
+    // A process that fails to get the lock reports the holder. It can read `user_version` even while the file is locked.
     database.exec(`pragma user_version = ${process.pid}`)
     database.exec('begin exclusive')
   } catch (error) {

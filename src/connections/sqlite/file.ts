@@ -28,7 +28,7 @@ export interface SetUp {
    * held.
    */
   isDue(database: DatabaseSyncInstance): boolean
-  /** Creates or upgrades the tables. Runs in one transaction that holds the write lock. */
+  /** Runs in one transaction that holds the write lock. */
   run(database: DatabaseSyncInstance): void
 }
 
@@ -37,26 +37,16 @@ export interface OpenOptions {
   readonly readOnly?: boolean
   /** The size of the page cache, in KiB. Default: 2000. */
   readonly cacheKiB?: number
-  /** How long a statement waits for a lock that another process holds, in milliseconds. The wait blocks the thread. Default: 250. */
+  /** How long a statement blocks the thread while another process holds a lock. Default: 250. */
   readonly busyTimeoutMs?: number
-  /**
-   * Creates or upgrades Headrace's tables while the file is being opened. If the setup rejects the file, the file's
-   * journal mode is left unchanged.
-   */
+  /** Runs while the file is being opened. If it rejects the file, the journal mode is left unchanged. */
   readonly setUp?: SetUp
-  /**
-   * Creates the user's tables while the file is being opened. It runs outside any transaction, because the user's SQL
-   * may contain pragmas and its own transactions.
-   */
+  /** Creates the user's tables. It runs outside any transaction, because the user's SQL may contain pragmas and transactions. */
   readonly define?: (database: DatabaseSyncInstance) => void
 }
 
-/**
- * How long `setUp` and `define` block the thread while they wait for other processes, in milliseconds. Several
- * processes may start at the same time.
- */
+/** How long `setUp` and `define` block the thread while they wait for other processes, which may start at the same time. */
 const setUpBusyMs = 5_000
-/** How long the thread sleeps between two attempts to enable WAL mode, in milliseconds. */
 const walRetryMs = 5
 /** The extended result code SQLITE_READONLY_ROLLBACK. */
 const readOnlyRollback = 776
@@ -131,10 +121,7 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
   }
 }
 
-/**
- * Switches the file to WAL mode, and retries while the file is busy. The switch upgrades a read lock to a write lock,
- * and SQLite ignores `busy_timeout` for such an upgrade.
- */
+/** Retries while the file is busy, because SQLite ignores `busy_timeout` when it upgrades a read lock to a write lock. */
 function enableWal(name: string, database: DatabaseSyncInstance, waitMs: number): void {
   const deadline = performance.now() + waitMs
   for (;;) {
@@ -148,10 +135,7 @@ function enableWal(name: string, database: DatabaseSyncInstance, waitMs: number)
   }
 }
 
-/**
- * Runs `setUp` if the file needs it, and never leaves a transaction open. SQLite's errors are thrown unchanged,
- * including the busy error while another connection is writing.
- */
+/** Never leaves a transaction open. SQLite's errors are thrown unchanged, including the busy error. */
 export function setUpFile(database: DatabaseSyncInstance, setUp: SetUp): void {
   if (!setUp.isDue(database)) return
   database.exec('begin immediate')

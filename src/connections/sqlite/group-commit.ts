@@ -15,14 +15,10 @@ import { sqliteError } from './errors.ts'
 import type { SqliteWriter } from './writer.ts'
 
 export interface GroupCommitOptions<Note> {
-  /** The maximum number of calls in one transaction. */
   readonly groupCallsMax: number
-  /**
-   * How long a call waits for other writers to release the file, in milliseconds. This includes the time that the call
-   * spends in the queue.
-   */
+  /** How long a call waits for other writers to release the file, including its time in the queue. */
   readonly timeoutMs: number
-  /** Called after each group commit, with the value (`note`) that the caller attached to each call in the committed group. */
+  /** Called after each commit, with the note that the caller attached to each call. */
   readonly committed?: (group: readonly { readonly note: Note }[]) => void
 }
 
@@ -50,15 +46,12 @@ export class GroupCommit<Note = void> {
     })
   }
 
-  /** The number of queued calls that have not been assigned to a group commit yet. */
+  /** The number of calls that are not in a group yet. */
   get waiting(): number {
     return this.#calls.length
   }
 
-  /**
-   * Calls `run` in the transaction of the next group commit. The commit waits for an fsync only if at least one call in
-   * the group is `durable`.
-   */
+  /** Calls `run` in the next group. Its commit waits for an fsync only if at least one of its calls is `durable`. */
   call<T>(run: () => T, durable: boolean, note: Note): Promise<T> {
     const result = deferred<unknown>()
     try {
@@ -71,7 +64,6 @@ export class GroupCommit<Note = void> {
     return result.promise as Promise<T>
   }
 
-  /** Resolves when all calls have been resolved or rejected. */
   settled(): Promise<void> {
     return this.#coalescer.settled()
   }
@@ -96,18 +88,14 @@ export class GroupCommit<Note = void> {
       settlers = file.transaction(() => group.map(({ run, result }) => runCall(run, result)))
     } catch (error) {
       if (sqliteError(file.name, error).code !== 'sql-failed') throw error
-      // One call caused the error, and the SQLite file itself is fine. Run all calls of this group commit again, with a savepoint
-      // per call. Savepoints are too expensive to use for every group commit.
+      // One call caused the error. Run the group again with a savepoint per call, which is too expensive for every group.
       settlers = file.transaction(() => group.map(({ run, result }) => runCall(() => this.#runInSavepoint(run), result)))
     }
     for (const settle of settlers) settle()
     this.#options.committed?.(group)
   }
 
-  /**
-   * Runs a call in a savepoint. If the call itself fails, only its own writes are rolled back, and the error is thrown
-   * as a `HeadraceError`.
-   */
+  /** If the call itself fails, only its own writes are rolled back, and the error is thrown as a `HeadraceError`. */
   #runInSavepoint(run: () => unknown): unknown {
     const { database, name } = this.#file
     database.exec('savepoint call')
@@ -124,10 +112,7 @@ export class GroupCommit<Note = void> {
   }
 }
 
-/**
- * Runs one call of a group commit, and returns a function that settles the call's promise. A `HeadraceError` rejects
- * only this call. Any other error aborts the transaction that the calls share.
- */
+/** Returns a function that settles the call. A `HeadraceError` rejects only this call, and any other error aborts the group. */
 function runCall(run: () => unknown, result: Deferred<unknown>): () => void {
   try {
     const value = run()

@@ -9,7 +9,7 @@ import { requireLibrary } from './require-library.cjs'
 
 let library: typeof Library | undefined
 
-/** Returns the SQLite package. Throws 'engine-refused' if the package or its native addon cannot be loaded. */
+/** Throws 'engine-refused' if the package or its native addon cannot be loaded. */
 export function loadSqlite(): typeof Library {
   try {
     library ??= requireLibrary() as typeof Library

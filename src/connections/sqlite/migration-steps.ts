@@ -31,10 +31,7 @@ const selectNumber = (database: DatabaseSyncInstance, expression: string): numbe
 const hasObject = (database: DatabaseSyncInstance, name: string): boolean =>
   selectNumber(database, `exists (select 1 from sqlite_master where name = '${name}')`) === 1
 
-/**
- * Returns how the version of the tables is read and written. By default, the version is encoded in the name of an empty
- * index, because SQLite has no comments on tables and `user_version` belongs to the user.
- */
+/** By default, an empty index's name has the version. SQLite has no table comments, and `user_version` is the user's. */
 function recordOf(tables: Tables): VersionRecord {
   if (tables.record !== undefined) return tables.record
   const { name, columns } = versionNoteTable(tables)
@@ -49,40 +46,28 @@ function recordOf(tables: Tables): VersionRecord {
 const isOfFirstRelease = (database: DatabaseSyncInstance, { fromFirstRelease }: Tables): boolean =>
   fromFirstRelease !== undefined && selectNumber(database, fromFirstRelease.found) === 1
 
-/**
- * Returns true if the file has all the tables that the script creates. A single matching name is not enough, because
- * that table could belong to the user.
- */
+/** Checks all tables that the script creates, because a single matching name could belong to a table of the user. */
 export const hasTables = (database: DatabaseSyncInstance, tables: Tables): boolean =>
   createdTables(tables).every(({ name }) => hasObject(database, name))
 
-/** Returns the version of the tables. Returns 0 if the tables are missing, or have the layout of Headrace's first release. */
+/** Returns 0 if the tables are missing, or have the layout of Headrace's first release. */
 export function sqliteVersion(database: DatabaseSyncInstance, tables: Tables): number {
   const { table, read } = recordOf(tables)
   return (table !== null && !hasObject(database, table)) || isOfFirstRelease(database, tables) ? 0 : selectNumber(database, read)
 }
 
-/**
- * Returns true if a table or index of migration step 1 is missing. Earlier releases ran step 1 without a transaction,
- * so a killed process may have left the step incomplete.
- */
+/** Earlier releases ran step 1 without a transaction, so a killed process may have left out a table or an index. */
 const lacksPart = (database: DatabaseSyncInstance, tables: Tables): boolean =>
   [...sqliteScript(tables).matchAll(/(?:table|index) if not exists (\w+)/g)].some(([, name = '']) => !hasObject(database, name))
 
-/**
- * Returns true if `runSqliteSteps` has work to do. This function only reads. Throws if the tables are newer than this
- * version of Headrace supports.
- */
+/** Returns true if `runSqliteSteps` has work to do. Only reads. Throws if the tables are newer than this release. */
 export function lacksSteps(database: DatabaseSyncInstance, tables: Tables, where: string): boolean {
   const version = sqliteVersion(database, tables)
   refuseNewer(tables, where, version)
   return version < lastVersion(tables) || (version === 1 && lacksPart(database, tables))
 }
 
-/**
- * Runs the migration steps that the file is missing. The caller must be in a transaction that holds the write lock.
- * Throws if the tables are newer than this version of Headrace supports.
- */
+/** The caller must be in a transaction that holds the write lock. Throws if the tables are newer than this release. */
 export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, where: string): void {
   if (tables.fromFirstRelease !== undefined && isOfFirstRelease(database, tables)) database.exec(tables.fromFirstRelease.sql)
   const found = sqliteVersion(database, tables)
@@ -96,10 +81,6 @@ export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, w
   }
 }
 
-/**
- * Returns a `SetUp` that checks a SQLite file for missing migration steps (`lacksSteps`) and runs them
- * (`runSqliteSteps`). It can be passed to `setUpFile` or used when opening a file.
- */
 export const stepsSetUp = (tables: Tables, where: string): SetUp => ({
   isDue: (database) => lacksSteps(database, tables, where),
   run: (database) => runSqliteSteps(database, tables, where),

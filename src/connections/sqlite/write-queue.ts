@@ -11,20 +11,18 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 
-/** The maximum number of writers that may wait for one file. */
 const waitersMax = 10_000
 
 export interface TurnOptions {
-  /** The id of the global transaction that wants to write. Null if the write is not part of a global transaction. */
+  /** Null if the write is not part of a global transaction. */
   readonly gid: string | null
   readonly waitMs: number
   readonly signal?: AbortSignal | undefined
 }
 
 interface Writer {
-  /** The name of the database, for error messages. */
   readonly name: string
-  /** The writer stops waiting for the SQLite file when this `Lifetime` is closed. */
+  /** The writer stops waiting when this lifetime ends. */
   readonly lifetime: Lifetime
 }
 
@@ -34,17 +32,17 @@ interface Waiter {
 }
 
 interface WriteQueue {
-  /** The id of the global transaction that currently has the right to write to the file, if any. */
+  /** The global transaction that has the turn, if any. */
   holder: string | null
   readonly waiting: Set<Waiter>
 }
 
-/** The write queues, keyed by the real path of the file. A file has an entry only while it has a writer. */
+/** Keyed by the real path of the file. A file has an entry only while it has a writer. */
 const queues = new Map<unknown, WriteQueue>()
 
 /**
- * Waits until it is the caller's turn to write to the file, and resolves with a function that releases the turn. `file`
- * is the real path of the file, or any value that identifies an in-memory database.
+ * Resolves with a function that releases the turn. `file` is the real path of the file, or any value that identifies an
+ * in-memory database.
  *
  * Throws 'sql-busy' after `waitMs`, and 'wait-aborted' if the signal aborts. Throws 'protocol-unavailable' if the same
  * transaction already holds the file under another name, because the transaction would wait for itself.
@@ -83,8 +81,7 @@ async function waitInQueue(
   try {
     await withTimeout(withAbort(lifetime.untilClosed(turn.promise), signal, onAbort), waitMs, onTimeout)
   } catch (error) {
-    // This waiter may have been granted its turn to write to the SQLite file just as its wait failed. In that case, pass the turn
-    // to the next waiter.
+    // This waiter may have been granted the turn just as its wait failed.
     if (!queue.waiting.delete(waiter)) grantNextTurn(file)
     // Settle the promise, so that the abort and close listeners of this wait are removed.
     turn.resolve()

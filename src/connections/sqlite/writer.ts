@@ -19,23 +19,17 @@ import { retryWhileBusy } from './busy-retry.ts'
 import { mayBeFailedSync, sqliteError } from './errors.ts'
 import { acquireTurn, type TurnOptions, waitAbortedError } from './write-queue.ts'
 
-/**
- * How long the thread blocks while it waits for another process, in milliseconds. Longer waits are asynchronous, so
- * that the event loop stays free.
- */
+/** How long the thread blocks for another process. Longer waits are asynchronous, so that the event loop stays free. */
 const busyMs = 5
-/** The WAL size, in pages, that triggers a checkpoint. It equals SQLite's default for automatic checkpoints. */
+/** This many pages trigger a checkpoint, as with SQLite's automatic checkpoints. */
 const walPagesMax = 1_000
 /** After the WAL was found to be small, its size is not checked again for this many milliseconds. */
 const walCheckMs = 5
 
 export interface WriterOptions extends Omit<OpenOptions, 'readOnly'> {
-  /**
-   * The lifetime of the component that owns the file. After that component is closed, no transaction can begin, and
-   * waiting callers are rejected with an error that says that it is closed.
-   */
+  /** Once this lifetime has ended, no transaction can begin, and waiting callers are rejected with its closed error. */
   readonly lifetime?: Lifetime
-  /** If true, the writer runs no automatic WAL checkpoints. The caller must call `checkpoint` itself. */
+  /** If true, the caller must call `checkpoint` itself. */
   readonly ownCheckpoints?: boolean
 }
 
@@ -49,22 +43,20 @@ export interface WalPages {
 }
 
 export class SqliteWriter {
-  /** The name of the database, for error messages. */
   readonly name: string
-  /** The connection for running statements. Begin and end transactions only through the methods of this class. */
+  /** Begin and end transactions only through the methods of this class. */
   readonly database: DatabaseSyncInstance
   readonly lifetime: Lifetime
   /** Identifies the file in the write queue. All connections to the same file have the same key. */
   readonly #fileKey: unknown
   readonly #statements = new Map<string, StatementSyncInstance>()
   #synchronous: Synchronous
-  /** The `performance.now()` time at which the size of the WAL is checked next. */
   #nextWalCheckAt: number
   #endTurn: (() => void) | null = null
   /** The error that permanently stopped all writes. Null while writing is allowed. */
   #stopError: HeadraceError | null = null
 
-  /** Opens the file. Throws the same errors as `openDatabase`. */
+  /** Throws the same errors as `openDatabase`. */
   constructor(name: string, path: string, { lifetime = new Lifetime(), ownCheckpoints = false, ...options }: WriterOptions) {
     this.name = name
     this.lifetime = lifetime
@@ -75,10 +67,7 @@ export class SqliteWriter {
     this.#nextWalCheckAt = ownCheckpoints ? Number.POSITIVE_INFINITY : 0
   }
 
-  /**
-   * Prepares the statements of a component while that component is being opened. If a statement cannot be prepared for
-   * this file, closes the writer and throws.
-   */
+  /** For a component that is being opened. If a statement cannot be prepared, closes the writer and throws. */
   prepare<Name extends string>(texts: Readonly<Record<Name, string>>): Readonly<Record<Name, StatementSyncInstance>> {
     try {
       const prepared = Object.entries<string>(texts).map(([name, text]) => [name, this.database.prepare(text)])
@@ -95,7 +84,6 @@ export class SqliteWriter {
     this.lifetime.throwIfClosed()
   }
 
-  /** Runs `read` directly on this connection, and converts its errors to Headrace errors. */
   read<T>(read: () => T): T {
     this.lifetime.throwIfClosed()
     try {
@@ -113,18 +101,12 @@ export class SqliteWriter {
     this.#synchronous = level
   }
 
-  /**
-   * Runs `action`, and retries it while another connection is writing to the file. Throws 'sql-busy' after `deadline`,
-   * which is a `performance.now()` time.
-   */
+  /** Retries `action` while another connection is writing. Throws 'sql-busy' after `deadline`, a `performance.now()` time. */
   whenFree<T>(deadline: number, action: () => T): Promise<T> {
     return retryWhileBusy(this.name, deadline, action, this.lifetime.signal)
   }
 
-  /**
-   * Runs `write` atomically in one transaction. Throws 'sql-busy' if another connection is writing. Use `whenFree` to
-   * retry in that case.
-   */
+  /** Throws 'sql-busy' if another connection is writing. Use `whenFree` to retry in that case. */
   transaction<T>(write: () => T): T {
     this.begin()
     try {
@@ -158,10 +140,7 @@ export class SqliteWriter {
     }
   }
 
-  /**
-   * Runs `action` once other processes no longer lock the file, like `whenFree`. But it first waits in this process's
-   * queue of writers, so that `action` never runs while a transaction of this process is open across an `await`.
-   */
+  /** Like `whenFree`, but first waits for the turn, so that no transaction of this process is open across an `await`. */
   async inTurn<T>(waitMs: number, action: () => T): Promise<T> {
     const deadline = performance.now() + waitMs
     const endTurn = await acquireTurn(this.#fileKey, this, { gid: null, waitMs })
@@ -188,10 +167,7 @@ export class SqliteWriter {
     }
   }
 
-  /**
-   * Commits the transaction. If the commit throws, the transaction is rolled back on this connection. After
-   * 'storage-failed', the commit may nevertheless have reached the disk.
-   */
+  /** A commit that throws is rolled back on this connection. After 'storage-failed', it may still have reached the disk. */
   commit(): void {
     try {
       if (this.#stopError !== null) throw this.#stopError
@@ -203,7 +179,7 @@ export class SqliteWriter {
     }
   }
 
-  /** Rolls back the transaction if one is open. SQLite itself rolls back after some errors, so there may be none. Never throws. */
+  /** SQLite itself rolls back after some errors, so there may be no open transaction. Never throws. */
   rollback(): void {
     try {
       if (this.database.isOpen && this.database.isTransaction) this.database.exec('rollback')
@@ -247,7 +223,7 @@ export class SqliteWriter {
     )
   }
 
-  /** Closes the connection. An open transaction is rolled back first, because the driver would otherwise keep its lock. */
+  /** An open transaction is rolled back first, because the driver would otherwise keep its lock. */
   close(): void {
     this.rollback()
     // Drop the prepared statements, because the driver keeps a connection alive as long as any of its statements exist.
@@ -259,10 +235,7 @@ export class SqliteWriter {
     }
   }
 
-  /**
-   * Runs a checkpoint if the WAL is large. The checkpoint is repeated before each transaction, until a transaction
-   * restarts the WAL from its beginning.
-   */
+  /** The checkpoint is repeated before each transaction, until a transaction restarts the WAL from its beginning. */
   #checkpointIfLarge(): void {
     try {
       if (this.#hasLargeWal()) this.checkpoint('passive')
@@ -273,10 +246,7 @@ export class SqliteWriter {
     }
   }
 
-  /**
-   * Returns true if the WAL of the main file or of an attached file is large. The user's schema may attach more files,
-   * and a checkpoint reports the page counts of the first file only.
-   */
+  /** Also looks at the files that the user's schema attaches, because a checkpoint reports the pages of the first file only. */
   #hasLargeWal(): boolean {
     if (this.checkpoint('noop').log >= walPagesMax) return true
     const files = this.#statement('pragma database_list').all() as { readonly name: string; readonly file: string }[]
