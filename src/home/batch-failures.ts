@@ -14,20 +14,17 @@ import { retry, isRetryable } from '../std/async/retry.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { readRetryOptions } from './contract.ts'
 
-/** The retry delay that is suggested to callers while a database is unavailable, in milliseconds. */
+/** The retry delay that is suggested to callers while a database is unavailable. */
 export const unavailableRetryMs = 1_000
-/**
- * How long a batch waits for a row that another program has locked, in milliseconds. The batch then continues without
- * the command key that needs the row.
- */
+/** How long a batch waits for a row that another program has locked. It then continues without the key that needs the row. */
 export const rowWaitMs = 50
 
 export class BatchFailures {
-  /** The error of the first database call that failed, or null if no call has failed. */
+  /** The error of the first failed call, or null. */
   first: unknown = null
   /**
-   * The number of round trips so far. Concurrent calls count as one round trip until one of them gets a response. On
-   * MySQL every call counts, because MySQL accepts only one statement at a time.
+   * Concurrent calls count as one until one of them gets a response. On MySQL every call counts, because MySQL accepts
+   * only one statement at a time.
    */
   roundTrips = 0
   #completedTrips = 0
@@ -58,10 +55,7 @@ export class BatchFailures {
     }
   }
 
-  /**
-   * Tracks a statement that Headrace itself issues, such as a savepoint. A timeout is reported as 'engine-unavailable',
-   * so no command is blamed.
-   */
+  /** Tracks a statement of Headrace itself, such as a savepoint. A timeout becomes 'engine-unavailable' and blames no command. */
   trackInternal(statement: Promise<void>): Promise<void> {
     return this.track(
       statement.catch((error: unknown) => {
@@ -83,8 +77,8 @@ export class BatchFailures {
   }
 
   /**
-   * Tracks a rollback to a savepoint. A successful rollback clears the recorded failure. If the rollback fails with a
-   * retryable error, such as a lost connection, that error replaces the command's failure.
+   * A successful rollback clears the recorded failure. If the rollback fails with a retryable error, such as a lost
+   * connection, that error replaces the command's failure.
    */
   async trackRollback(rollback: Promise<void>): Promise<void> {
     try {
@@ -121,12 +115,12 @@ export class BatchFailures {
       this.#running.delete(tracked)
       this.#completedTrips = Math.max(this.#completedTrips, trip)
     }
-    // A handler might never await its database call. Handle the call's rejection here so that it cannot crash the process.
+    // A handler might never await its call, whose rejection must not crash the process.
     tracked.then(ended, ended)
     return tracked
   }
 
-  /** Returns true if a call is in flight and one of the batch's servers does not respond to a separate probe within `ms` milliseconds. */
+  /** Returns true if a call is in flight and one of the batch's servers does not respond to a probe within `ms`. */
   async stalled(ms: number): Promise<boolean> {
     if (this.#running.size === 0) return false
     const responsive = await Promise.all([...this.#servers].map((server) => withTimeout(isResponsive(server), ms, () => false)))
@@ -140,7 +134,6 @@ export class BatchFailures {
   }
 }
 
-/** Converts a database timeout to an 'engine-unavailable' error. Returns any other error unchanged. */
 export function timeoutAsUnavailable(error: unknown): unknown {
   return isTimeout(error) ? unavailableError(error) : error
 }
@@ -156,7 +149,7 @@ export function lockAsBusy(error: unknown): unknown {
 
 const retryableCodes: ReadonlySet<string> = new Set(['engine-unavailable', 'sql-busy'])
 
-/** Calls `read` and returns its result. Retries while the server is unavailable or a table is locked. */
+/** Retries while the server is unavailable or a table is locked. */
 export async function readWithRetry<T>(read: () => Promise<T>): Promise<T> {
   const shouldRetry = (error: unknown): boolean => HeadraceError.is(error) && retryableCodes.has(error.code)
   try {
@@ -178,7 +171,7 @@ export function tagUnavailable(database: string, error: HeadraceError): Headrace
   })
 }
 
-/** Returns true if the server responds to a probe query on a separate connection. An "out of connections" error counts as a response. */
+/** Probes on a separate connection. An "out of connections" error counts as a response. */
 export async function isResponsive({ reader }: Pick<Participant, 'reader'>): Promise<boolean> {
   try {
     await reader.sql`select 1`
@@ -188,10 +181,9 @@ export async function isResponsive({ reader }: Pick<Participant, 'reader'>): Pro
   }
 }
 
-/** Creates the error for calls that are made after home's `close()`. */
 export const homeClosedError = (): HeadraceError => new HeadraceError('stopping', 'Home is closed.')
 
-/** Returns the number of items that a cleanup deleted. Returns 0 instead of failing if home is closed during the cleanup. */
+/** Returns the number of items that a cleanup deleted, or 0 if home is closed meanwhile. */
 export async function zeroIfClosed(dropped: Promise<number>): Promise<number> {
   try {
     return await dropped
@@ -201,12 +193,12 @@ export async function zeroIfClosed(dropped: Promise<number>): Promise<number> {
   }
 }
 
-/** Returns true if the error reports a conflict with another transaction. The server sent the error, so the server is available. */
+/** The server itself reports a conflict with another transaction, so the server is available. */
 export const isConflict = (error: unknown): boolean =>
   HeadraceError.is(error) && (error.code === 'row-locked' || error.code === 'sql-conflict' || isLockedAtCommit(error))
 
 function recordFailedCall(error: unknown, method: keyof Database, args: readonly unknown[]): void {
-  // Record only the first call for each error. Calls that were queued behind the failed call may be rejected with the same error object.
+  // Record only the first call for each error. The calls queued behind it may be rejected with the same error object.
   if (!HeadraceError.is(error) || !(isConflict(error) || isRefusedStatement(error)) || failedCalls.has(error)) return
   if (method !== 'run') failedCalls.set(error, { method, args })
   else {
@@ -229,7 +221,7 @@ async function attributeTimeout(server: Pick<Participant, 'reader'>, error: unkn
   throw isTimeout(error) && (failedBegins.has(error) || !(await isResponsive(server))) ? unavailableError(error) : error
 }
 
-/** Returns true for a timeout that the server may have caused. If the server itself has stopped a slow trigger, a command is at fault. */
+/** True only if the server may be the cause. If the server itself has stopped a slow trigger, a command is at fault. */
 function isTimeout(error: unknown): error is HeadraceError {
   return HeadraceError.is(error) && error.code === 'engine-timeout' && error.details?.['slowTriggers'] !== true
 }

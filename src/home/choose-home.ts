@@ -6,7 +6,7 @@
  * belong to this app in two cases:
  *
  * - One of the app's SQLite files has a row that records which home it uses.
- * - A record that assigns this home to the app is stored in `home.sqlite` or on a database server.
+ * - A *claim*, which assigns this home to the app, is stored in `home.sqlite` or on a database server.
  */
 import { existsSync } from 'node:fs'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -45,8 +45,8 @@ export async function chooseHome(options: HomeOptions): Promise<string | null> {
       { details: { path } },
     )
   if (own?.isHome !== true) return chosen
-  // The home file in the data directory could not be proven to belong to this app. Use it anyway if the app has no other default
-  // home and the file lists one of the app's database names. This covers an app that was renamed or moved to new servers.
+  // Nothing proves that the file belongs to this app. Use it anyway if the app has no other default home and the file
+  // lists one of the app's database names. This covers an app that was renamed or moved to new servers.
   if (chosen !== null || options.databases.some(({ name }) => own.databases.includes(name))) return chosen
   throw new HeadraceError(
     'data-diverged',
@@ -63,12 +63,10 @@ async function existingServerHome(options: HomeOptions): Promise<string | null> 
 }
 
 async function isOurs({ identity, isUsed, databases, claims }: HomeSummary, options: HomeOptions): Promise<boolean> {
-  // If the home file lists no other databases, only an ownership record (a claim) in the file shows which app it belongs to. A
-  // home written by version 0.2.0 has no claim.
+  // If the file lists no other databases, only a claim shows which app it belongs to. A home of version 0.2.0 has none.
   const isClaimed =
     claims.includes(claimGidOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
   if (isClaimed && homeServerOf(options) === undefined) return true
-  // The app's claim (its ownership record) on a database server shows which home the app uses. A new or released database has no
-  // claim, so the claim in the home file decides in that case.
+  // A new or released database on a server has no claim, so the claim in the home file decides in that case.
   return (await serversBelongTo(identity, options)) ?? (claims.includes(claimGidOf(options.app)) && isUsed)
 }

@@ -4,8 +4,7 @@ import type { HomeOptions } from './contract.ts'
 
 /**
  * Throws 'queue-differs' if the app has switched queues, because accepted commands may still be waiting in the previous
- * queue. The user can choose to leave these commands behind with `queue.leave`. `home` describes home's location for
- * the error message.
+ * queue. The user can choose to leave these commands behind with `queue.leave`. `home` names home in the message.
  */
 export function refuseOtherQueue(home: string, before: string | null, queue: HomeOptions['queue']): void {
   if (queue === null) return

@@ -8,6 +8,8 @@
  * - A write with an older epoch than home has seen is refused with 'fenced'. The check runs in the same transaction as
  *   the write.
  * - Only one batch runs at a time. Other writes wait until the batch ends.
+ *
+ * A blocked key whose `retryAt` is 0 is due for a retry at once.
  */
 import type { Database, DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import type { Decision, DecisionLog } from '../databases/participant-contract.ts'
@@ -104,14 +106,10 @@ export interface DeadLetter extends Omit<Entry, 'suspect'> {
 export interface DeadLetterPage {
   readonly after: number
   readonly limit: number
-  /**
-   * The size limit of the page, in stored bytes. The dead letter that reaches the limit is the last one on the page.
-   * Owners of earlier releases ignore this limit.
-   */
+  /** The dead letter that reaches this stored size is the last one on the page. Owners of earlier releases ignore it. */
   readonly bytesMax?: number
 }
 
-/** The result of redriving one dead letter. */
 export interface RedriveResult {
   readonly position: number
   readonly key: string
@@ -138,7 +136,7 @@ export interface RedriveResult {
   readonly isParked?: boolean
 }
 
-/** An event that a command emitted. The event is published after the command has committed. */
+/** An event that a command emitted. It is published after the command has committed. */
 export interface StoredEvent {
   readonly topic: string
   /** The ordering key. Events with the same topic and key are published in order. */
@@ -154,16 +152,13 @@ export interface StoredEvent {
 }
 
 export interface QueuedEvent extends StoredEvent {
-  /** The event's sequence number. Numbers increase in commit order. */
+  /** The sequence number, which increases in commit order. */
   readonly n: number
   /** The reason why the event can never be published. Only set on dead events. */
   readonly refusal?: Refusal | undefined
 }
 
-/**
- * A message from a command log that is not a valid command. Home stores the message as a dead event, so that a redrive
- * can publish it again.
- */
+/** A message from a command log that is not a valid command. It is stored as a dead event, which a redrive publishes again. */
 export interface SetAsideEvent extends StoredEvent {
   readonly refusal: Refusal
 }
@@ -196,7 +191,7 @@ export interface BatchRecord {
   readonly outcomes: readonly StoredOutcome[]
   /** The positions of stored commands that have an outcome after this batch. The commit deletes these commands from home. */
   readonly done: readonly number[]
-  /** The commands to park until their key is unblocked. If home already stores one of these commands, the entry given here replaces it. */
+  /** The commands to park until their key is unblocked. Each replaces the stored version of the command, if there is one. */
   readonly parked: readonly Entry[]
   /**
    * The keys to block, or whose retry time changes. A key is unblocked when its last parked command is done. The
@@ -208,15 +203,9 @@ export interface BatchRecord {
   readonly events: readonly StoredEvent[]
   /** The keys of the cached query results that the batch invalidates. Other nodes that share home read these keys. */
   readonly stale: readonly string[]
-  /**
-   * The new read positions in the command log, as text in a format that the owner defines. If omitted, the stored
-   * positions do not change.
-   */
+  /** The new read positions in the command log, in a format that the owner defines. If omitted, they do not change. */
   readonly positions?: string | undefined
-  /**
-   * The messages from the command log that are not valid commands. This commit stores them as dead events, and advances
-   * the read positions past them.
-   */
+  /** This commit stores these messages as dead events, and advances the read positions past them. */
   readonly setAside?: readonly SetAsideEvent[] | undefined
   readonly followUps?: FollowUpChanges | undefined
   /** True if the handlers of several commands have run. A home may then refuse the commit, so that the batch is split. */
@@ -241,7 +230,6 @@ export interface Batch {
   readonly outcomes: ReadonlyMap<string, StoredOutcome>
   /** The waiting commands that home stores under the ids passed to `begin`. */
   readonly waiting: ReadonlyMap<string, KnownId>
-  /** Returns the batch's connection to the database whose handle has this name. */
   database(name: string): Database
   /** Returns a reader of a database server's committed rows, outside of the batch's transaction. */
   committed?(name: string): ReadDatabase | undefined
@@ -260,7 +248,7 @@ export interface Batch {
    * no such calls.
    */
   stalled?(ms: number): Promise<boolean>
-  /** Sets the timeout for row locks on all databases of the batch (see `Branch.waitForRows`). SQLite files have no row locks. */
+  /** Sets the timeout for row locks in the whole batch (see `Branch.waitForRows`). SQLite files have no row locks. */
   waitForRows?(ms: number): Promise<void>
   /**
    * Sends all statements that `calls` starts to the server in one message.
@@ -285,12 +273,9 @@ export interface Batch {
    * constraint. Such a constraint may accept the rows of several commands, although it would refuse one of them alone.
    */
   readonly wroteCheckedTable?: boolean
-  /**
-   * Returns the search paths under which the finished calls of the current scope have used a table. An empty string
-   * stands for the usual path.
-   */
+  /** Returns the search paths under which the scope's finished calls have used a table. '' stands for the usual path. */
   searchPathsOf?(database: string, table: string): string[]
-  /** Sets a savepoint on all databases of the batch, so that later changes can be rolled back separately. */
+  /** Sets a savepoint on all databases of the batch. */
   savepoint(): Promise<void>
   rollbackToSavepoint(): Promise<void>
   releaseSavepoint(): Promise<void>
@@ -302,7 +287,7 @@ export interface Batch {
    * If an earlier database call failed and was not rolled back to a savepoint, the commit fails with that call's error.
    */
   commit(record: BatchRecord): Promise<Committed>
-  /** Rolls the batch back. Never throws. */
+  /** Never throws. */
   abort(): Promise<void>
 }
 
@@ -325,10 +310,10 @@ export interface HomeCounts {
   readonly oldestAcceptedAt: number | null
 }
 
-/** The `retry` options for reads while home is unavailable: the total time limit and the delay between attempts. */
+/** The `retry` options for reads while home is unavailable. */
 export const readRetryOptions = Object.freeze({ maxElapsedMs: 10_000, baseMs: 50, maxMs: 50 })
 
-/** The counts of home's contents, such as waiting commands and dead letters, to report while home is not open. */
+/** The counts to report while home is not open. */
 export const noCounts: HomeCounts = Object.freeze({
   waiting: 0,
   waitingBytes: 0,
@@ -353,10 +338,7 @@ export interface HomeSpace {
   readonly reusableBytes: number
 }
 
-/**
- * A table of expired outcomes that cannot be truncated because another session is reading it. `ms` is how long the
- * cleanup has been blocked, in milliseconds.
- */
+/** A table of expired outcomes that cannot be truncated, because another session has been reading it for `ms`. */
 export interface BlockedCleanup {
   readonly database: string
   /** The table name, qualified with its schema. */
@@ -375,15 +357,9 @@ export interface ServerHealth {
   mustWrite: boolean
   /** True once this owner has committed a batch that wrote to the server. */
   readonly wasWritten: boolean
-  /**
-   * A callback that returns true if a batch was written recently. The periodic health probes of the database server
-   * start when the owner sets this callback, and stop when home closes.
-   */
+  /** Returns true if a batch was written recently. Setting it starts the periodic probes, which stop when home closes. */
   hasRecentWrite: (() => boolean) | null
-  /**
-   * Probes the server once, and throws the reason if a batch could not begin there now. The probe writes nothing unless
-   * `mayWrite` is true.
-   */
+  /** Throws the reason if a batch could not begin on the server now. Writes nothing unless `mayWrite` is true. */
   probeOnce(mayWrite: boolean): Promise<void>
 }
 
@@ -435,8 +411,7 @@ export interface Home {
 
   /**
    * Persists commands in the given order. Skips and returns the commands whose id home already has. Suspects are parked
-   * immediately, and their keys are blocked with `retryAt` 0, which makes the keys due for a retry at once.
-   * `followUps` takes effect in the same commit.
+   * immediately, and their keys are blocked with `retryAt` 0. `followUps` takes effect in the same commit.
    */
   append(entries: readonly Entry[], followUps?: FollowUpChanges): Promise<KnownId[]>
   /**
@@ -444,19 +419,16 @@ export interface Home {
    * command if any exists, even if it exceeds `bytesMax`.
    */
   read(options: { readonly after: number; readonly limit: number; readonly bytesMax: number }): Promise<Entry[]>
-  /**
-   * Returns the first parked commands of the given keys, in order of position. Returns at least one command if any
-   * exists, even if it exceeds `bytesMax`.
-   */
+  /** Like `read`, for the first parked commands of the given keys. */
   parked(page: ParkedPage): Promise<Entry[]>
   /**
-   * Marks stored commands as suspects, parks them, and blocks their keys with `retryAt` 0, which makes the keys due for
-   * a retry immediately. `batchSize` announces that a batch of so many commands is about to run (see `lastBatchSize`).
+   * Marks stored commands as suspects, parks them, and blocks their keys with `retryAt` 0. `batchSize` announces that a
+   * batch of so many commands is about to run (see `lastBatchSize`).
    */
   suspect(positions: readonly number[], batchSize?: number): Promise<void>
   /** Records that a parked command is about to run alone, and increments its `attempts`. Resolves when the record is on disk. */
   recordAttempt(position: number): Promise<void>
-  /** Records that the process was killed externally during the command's last attempt. Decrements `attempts` and increments `kills`. */
+  /** Records that the process was killed externally during the last attempt. Decrements `attempts` and increments `kills`. */
   recordKill(position: number): Promise<void>
 
   /**
@@ -482,21 +454,21 @@ export interface Home {
   outcomes(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, StoredOutcome>>
   /** Returns the waiting commands that home stores under the given ids, using a single read. `purpose` is as in `outcomes`. */
   waitingAmong(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, KnownId>>
-  /** Returns the numbers of stored items. The cost does not depend on how many commands are waiting. */
+  /** The cost does not depend on how many commands are waiting. */
   counts(): Promise<HomeCounts>
   /** Returns the command log's read positions from the last commit that set `positions`, or null if no commit has set them. */
   positions(): Promise<string | null>
-  /** Returns all blocked keys. This scans every parked command, so it is meant for startup. */
+  /** Scans every parked command, so it is meant for startup. */
   blockedKeys(): Promise<BlockedKey[]>
 
   deadLetters(page: DeadLetterPage): Promise<DeadLetter[]>
-  /** Returns a map from position to stored size in bytes for those of the given dead letters that exist. Does not load their inputs. */
+  /** Returns the stored size of each of these dead letters that exists, by position. Does not load their inputs. */
   deadLetterBytes(positions: readonly number[]): Promise<Map<number, number>>
   deadLetter(position: number): Promise<DeadLetter | null>
   /**
    * Redrives dead letters in one commit. Each command is parked at its original position with zero attempts, and its
-   * outcome is deleted. Its key becomes due for a retry immediately (`retryAt` 0) unless another dead letter blocks the
-   * key. If a newer command has reused the id, the dead letter is dropped instead (see `RedriveResult.known`).
+   * outcome is deleted. Its key gets `retryAt` 0 unless another dead letter blocks the key. If a newer command has
+   * reused the id, the dead letter is dropped instead (see `RedriveResult.known`).
    *
    * `wanted` filters the dead letters. It is called for each existing dead letter in order of position, while nothing
    * else writes to home. The result lists the selected dead letters in the same order.
@@ -509,10 +481,7 @@ export interface Home {
    */
   drop(position: number): Promise<{ readonly key: string; readonly blocked: boolean } | null>
 
-  /**
-   * Returns the first events whose number is greater than `after`, in order, including dead events. Event numbers are
-   * not reused while home is open.
-   */
+  /** Returns the first events after this number, in order, including dead ones. Numbers are not reused while home is open. */
   events(limit: number, after?: number): Promise<QueuedEvent[]>
   /**
    * Skips the events of the given topics, at a much lower cost than reading them. Returns the event number up to which
@@ -529,13 +498,10 @@ export interface Home {
   markEvents(events: readonly QueuedEvent[]): Promise<number>
   /** Returns dead events in order. The `position` of each item is the event's number. */
   deadEvents(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
-  /** Deletes a dead event. Returns false if no dead event has this number. */
+  /** Returns false if no dead event has this number. */
   dropEvent(n: number): Promise<boolean>
 
-  /**
-   * Returns the committed batches that some of their database servers have not confirmed yet, with the age of each
-   * batch in milliseconds. Does not query any database.
-   */
+  /** Returns the committed batches that a server has not confirmed yet, with their ages. Does not query any database. */
   inDoubt?(): readonly { readonly databases: readonly string[]; readonly ms: number }[]
 
   /** Returns the disk usage of a home in a SQLite file, or null if the usage cannot be determined at the moment. */
@@ -543,21 +509,15 @@ export interface Home {
 
   /** Commits a small test write, to check whether home accepts writes again after a transient failure. */
   probe(): Promise<void>
-  /**
-   * Returns true if the database server that hosts home currently responds. Sends a single probe, does not delay
-   * batches, and never rejects.
-   */
+  /** Sends a single probe to the server that hosts home. Does not delay batches, and never rejects. */
   isResponsive?(): Promise<boolean>
-  /** Like `isResponsive`, but also returns false if the server refuses this owner a session, is read-only, or records a different owner. */
+  /** Like `isResponsive`, but also false if the server refuses this owner a session, is read-only, or has another owner. */
   isOwned?(): Promise<boolean>
   /** A counter that increases with each commit by this owner. Only a home that implements `isOwned` has this counter. */
   readonly batch?: number
   /** The health of the app's database servers other than home. */
   readonly servers?: readonly ServerHealth[]
-  /**
-   * Throws 'disk-full' if a database server, including home's, is out of disk space. Only checks the servers whose
-   * participant implements `checkRoom`.
-   */
+  /** Throws 'disk-full' if a server, including home's, is out of disk space. Checks only the participants with `checkRoom`. */
   checkCapacity?(): Promise<void>
   /**
    * Deletes some of the expired outcomes, oldest first, and returns how many were deleted. The owner calls this method
@@ -591,7 +551,7 @@ export type BatchDecisions = (batch: number) => readonly Decision[]
 /** A home whose commits can also store the commit decision of a distributed transaction on database servers. */
 export interface DecidingHome extends Home {
   begin(databases: readonly string[], ids: readonly string[], mayDefer?: boolean): Promise<DecidingBatch>
-  /** The unique id of this home. It is generated when home is created, and never changes. */
+  /** A unique id that is generated when home is created, and never changes. */
   readonly identity: string
   /** The epoch under which this owner writes to the servers. It never changes, and is higher than that of every previous owner. */
   readonly epoch: number
@@ -607,7 +567,6 @@ export interface DecidingHome extends Home {
   stopAsOutdated?(refusal: HeadraceError): Promise<void>
 }
 
-/** The options for opening home and the app's databases. */
 export interface HomeOptions {
   readonly app: string
   readonly dataDir: string
@@ -618,16 +577,13 @@ export interface HomeOptions {
   readonly partition?: Partition | undefined
   /** True if the database's own tables are the sealed root of an app with partitions (see `partition-contract.ts`). */
   readonly isRoot?: boolean
-  /** The maximum time to wait for database servers at startup, in milliseconds. */
+  /** The maximum time to wait for database servers at startup. */
   readonly databaseWaitMs: number
-  /**
-   * True if a running node is restarting this process. A restart also waits for a server whose TLS certificate fails
-   * verification, instead of failing immediately.
-   */
+  /** True if a running node is restarting this process. A restart also waits for a server whose certificate is refused. */
   readonly isRestart?: boolean
   /** Aborted when the app is asked to stop. This cancels any wait for an unavailable database. */
   readonly stopping?: AbortSignal | undefined
-  /** The timeout for each statement on a database server, in milliseconds. */
+  /** The timeout for each statement on a database server. */
   readonly statementTimeoutMs: number
   readonly outcomeRetentionMs: number
   /** Equal on two nodes if their owners produce the same tags for live queries. Undefined if the app has no live query. */
@@ -647,9 +603,8 @@ export type OpenHome = (options: HomeOptions) => Promise<Home>
 
 /** Read-only connections to the committed data in an app's databases. They work in any process, concurrently with the owner. */
 export interface Readers {
-  /** Returns the read-only connection to the database whose handle has this name. */
   database(name: string): ReadDatabase
-  /** Returns the readers for one call of a query's `load`. A snapshot is used for at most `timeoutMs` milliseconds. */
+  /** Returns the readers for one call of a query's `load`. A snapshot is used for at most `timeoutMs`. */
   openRun(options: { readonly hasSnapshots: boolean; readonly timeoutMs: number; readonly rank: QueryRank | null }): QueryRun
   /** Limits the outermost queries that keep snapshots by their rank, so that each database has a connection left for other queries. */
   readonly rankPermits: Semaphore
@@ -676,8 +631,5 @@ export interface QueryRun {
 
 export type OpenReaders = (options: Pick<HomeOptions, 'dataDir' | 'databases' | 'statementTimeoutMs'>) => Promise<Readers>
 
-/**
- * Returns the name for a home that is a separate file: 'home', or 'home.file' if one of the app's databases is already
- * called 'home'. Database names cannot contain a dot, so 'home.file' never conflicts.
- */
+/** Names a home that is a separate file. Database names cannot contain a dot, so 'home.file' never conflicts. */
 export const defaultHomeName = (databases: readonly string[]): string => (databases.includes('home') ? 'home.file' : 'home')

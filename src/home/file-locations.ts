@@ -45,7 +45,6 @@ export function filesOf({ databases, dataDir }: Omit<DataLocation, 'home'>): Fil
   return databases.filter((handle) => !isOnServer(handle)).map((handle) => fileOf(handle, dataDir))
 }
 
-/** Returns the SQLite file that is the app's home. */
 export function homeFileOf(location: DataLocation): FileOptions {
   const { home, databases, dataDir } = location
   if (home === null)
@@ -55,7 +54,7 @@ export function homeFileOf(location: DataLocation): FileOptions {
   throw new HeadraceError('app-invalid', `The home of the app must be one of its SQLite databases, and '${home}' is not one of them.`)
 }
 
-/** Returns the home file and the app's other SQLite files. Throws 'app-invalid' if two databases use the same path. */
+/** Throws 'app-invalid' if two databases use the same path. */
 export function appFilesOf(location: DataLocation): { readonly home: FileOptions; readonly others: FileOptions[] } {
   const home = homeFileOf(location)
   const others = filesOf(location).filter(({ name }) => name !== location.home)

@@ -13,10 +13,7 @@ import { filesOf, defaultHomeFile } from './file-locations.ts'
 const ownFiles = [defaultHomeFile, 'journal.sqlite', 'owner.lock']
 const sidecarSuffix = /(?:-wal|-shm|-journal|\.lock|\.stamp)$/
 
-/**
- * Restricts the permissions of Headrace's own data files, and warns about other exposed files. `isDefault` is true if
- * the user did not configure a data directory.
- */
+/** `isDefault` is true if the user did not configure a data directory. */
 export function keepDataPrivate(location: Pick<HomeOptions, 'home' | 'databases' | 'dataDir'>, isDefault: boolean): void {
   const folder = resolve(location.dataDir)
   const files = filesOf(location).map(({ path }) => path)

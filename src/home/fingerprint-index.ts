@@ -14,7 +14,6 @@ import { crc32 } from 'node:zlib'
 import { hash53 } from '../std/hash.ts'
 import { FingerprintShard, remainderBits } from './fingerprint-shard.ts'
 
-/** The exclusive upper bound of a fingerprint (a short hash of a command id). Fingerprints are non-negative integers. */
 export const fingerprintEnd = 2 ** 40
 
 /**
@@ -32,61 +31,38 @@ export function createFingerprinter(identity: string): (id: string) => number {
 
 const shardBits = 40 - remainderBits
 export const shardCount = 2 ** shardBits
-/**
- * The approximate number of index entries that one call of `compact`, `list` or `finish` processes. This takes about
- * half a millisecond.
- */
+/** About this many entries are processed by one call of `compact`, `list` or `finish`, in about half a millisecond. */
 const stepEntriesMax = 50_000
 
 const noStripe = new Int32Array(0)
 const noPlaces: readonly number[] = []
 
 export const shardOf = (fingerprint: number): number => fingerprint & (shardCount - 1)
-/**
- * Returns the 30 bits of an id's fingerprint (a 40-bit hash) that a shard of the index stores. The fingerprint's 8
- * highest bits go last, because a version 1 SQLite home does not store these bits on disk.
- */
+/** The fingerprint's 8 highest bits go last, because a version 1 SQLite home does not store them on disk. */
 const remainderOf = (high: number, low: number): number => ((low >>> shardBits) << 8) | high
 const fingerprintOf = (shard: number, remainder: number): number => (remainder & 0xff) * 2 ** 32 + (remainder >>> 8) * shardCount + shard
 
-/**
- * Loads the fingerprints (hashes) of the command ids that home stores into the in-memory index, much faster than
- * `FingerprintIndex.add`. The loader uses as much memory as the index itself.
- */
+/** Loads fingerprints much faster than `FingerprintIndex.add`, but uses as much memory as the index itself. */
 export interface BulkLoad {
-  /** Adds the fingerprint (40-bit hash) of a command id. `high` contains its 8 highest bits, and `low` contains the other 32 bits. */
+  /** `high` contains the fingerprint's 8 highest bits, and `low` the other 32. */
   add(high: number, low: number, place: number): void
-  /**
-   * Does a small part of the work of merging the bulk-loaded fingerprints (hashes of command ids) into the index. After
-   * the last `add`, call this method repeatedly until it returns false. Lookups may miss fingerprints until then.
-   */
+  /** After the last `add`, call this until it returns false. Each call merges a small part. Lookups may miss until then. */
   finish(): boolean
 }
 
 export class FingerprintIndex {
   readonly #shards = new Array<FingerprintShard | null>(shardCount).fill(null)
-  /**
-   * Command ids are stored on disk in numbered groups, called places. This is the lowest place number that is still
-   * valid. Index entries with a lower number have expired and are ignored.
-   */
+  /** The lowest valid place. Entries with a lower place have expired and are ignored. */
   #floor = 0
   #compactAt = 0
-  /**
-   * A scratch buffer for rebuilding one shard of the in-memory id index. It holds two numbers for each command id: the
-   * bits of the id's hash that the shard stores, and the number of the on-disk group in which the id is stored.
-   */
+  /** A scratch buffer for a rebuild, with the remainder and the place of each entry. */
   #pairs = new Uint32Array(0)
 
-  /** The memory that the index uses, in bytes. */
   get bytes(): number {
     return this.#shards.reduce((sum, shard) => sum + (shard?.bytes ?? 0), this.#pairs.byteLength)
   }
 
-  /**
-   * Adds the fingerprint (short hash) of a command id, with the number of its place: the group of ids with which it is
-   * stored on disk. Place numbers must be below 2^31 and nearly consecutive, because memory use grows with the range
-   * from the lowest to the highest number.
-   */
+  /** Places must be below 2^31 and nearly consecutive, because memory use grows with their range. */
   add(fingerprint: number, place: number): void {
     const at = shardOf(fingerprint)
     const shard = this.#shards[at]
@@ -94,19 +70,12 @@ export class FingerprintIndex {
     target.add(remainderOf(fingerprint / 2 ** 32, fingerprint), place)
   }
 
-  /**
-   * Command ids are stored on disk in numbered groups. Returns the numbers of the groups that contain an id with this
-   * fingerprint (hash), without duplicates. The result is nearly always empty.
-   */
+  /** Returns the places that have this fingerprint, without duplicates. The result is nearly always empty. */
   find(fingerprint: number): readonly number[] {
     return this.#shards[shardOf(fingerprint)]?.find(remainderOf(fingerprint / 2 ** 32, fingerprint), this.#floor) ?? noPlaces
   }
 
-  /**
-   * Appends to `list` the fingerprints (short hashes) of the ids in `place`, a group of ids that are stored together on
-   * disk. One call scans only a few shards of the index, starting at shard `from`. Returns the next shard to scan, or
-   * `shardCount` when all shards are done.
-   */
+  /** Appends the fingerprints of `place` in a few shards, starting at `from`. Returns the next shard, or finally `shardCount`. */
   list(place: number, from: number, list: number[]): number {
     let at = from
     for (let entries = 0; at < shardCount && entries < stepEntriesMax; at++) {
@@ -124,10 +93,7 @@ export class FingerprintIndex {
     this.#floor = Math.max(this.#floor, place)
   }
 
-  /**
-   * Frees some memory by rebuilding shards of the command id index that still contain expired entries. A shard that was
-   * already rebuilt during an insert is skipped. Returns false if nothing is left to free.
-   */
+  /** Rebuilds some shards that have expired entries, unless an insert has done so. Returns false if nothing is left to free. */
   compact(): boolean {
     for (let [visited, entries] = [0, 0]; visited < shardCount; visited++) {
       if (entries >= stepEntriesMax) return true
@@ -142,12 +108,11 @@ export class FingerprintIndex {
   }
 
   /**
-   * Starts a bulk load of about `ids` id fingerprints from `places` consecutive places (groups of ids that are stored
-   * together on disk). Each shard of the index collects its fingerprints in its own section (stripe) of a shared
-   * buffer, and is then rebuilt once.
+   * Starts a bulk load of about `ids` fingerprints from `places` consecutive places. Each shard collects its
+   * fingerprints in its own *stripe* of a shared buffer, and is then rebuilt once.
    */
   load(ids: number, places: number): BulkLoad {
-    // Add a margin to the buffer size, because a shard of the index may get slightly more than the average number of id fingerprints.
+    // Add a margin, because a shard may get slightly more than the average number of fingerprints.
     const width = Math.ceil((ids / shardCount) * 1.02 + Math.min(places, ids / shardCount)) + 16
     const stripes = new Int32Array(width * shardCount)
     const used = new Int32Array(shardCount)
@@ -177,15 +142,9 @@ export class FingerprintIndex {
     }
   }
 
-  /**
-   * Rebuilds a shard of the index of id hashes (fingerprints), dropping expired entries and adding the bulk-loaded
-   * entries in the array `stripe`. In that array, a negative number starts a group of ids that are stored together on
-   * disk, and is the bitwise complement of the group's number (`~place`). The numbers that follow it are the partial
-   * fingerprints of ids in that group.
-   */
+  /** Drops the shard's expired entries, and adds those of `stripe`. There, `~place` precedes the remainders of each place. */
   #rebuild(at: number, stripe = noStripe): FingerprintShard {
-    // The shards of the command id index fill at the same rate. Give each shard a different size threshold for its rebuild, so
-    // that they do not all need a rebuild at the same time.
+    // The shards fill at the same rate. Different thresholds keep them from all needing a rebuild at the same time.
     const shard = this.#shards[at] ?? new FingerprintShard(1 + at / shardCount / 3)
     this.#shards[at] = shard
     const [pairs, floor] = [this.#pairsFor(shard.size + stripe.length), this.#floor]

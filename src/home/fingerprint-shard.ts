@@ -17,8 +17,8 @@ const remainderEnd = 2 ** remainderBits
 const spareBits = 32 - remainderBits
 const bucketEntriesMax = 16
 /**
- * Each shard of the command id index puts new entries into a small hash table. That table has capacity for at least
- * `pendingMin` entries. In a large shard, it holds at most the fraction `pendingShareMax` of the shard's entries.
+ * The hash table has room for at least `pendingMin` entries, and in a large shard for at most `pendingShareMax` of all
+ * entries.
  */
 const pendingMin = 48
 const pendingShareMax = 1 / 12
@@ -36,10 +36,7 @@ const bitsFor = (count: number): number => (count <= 1 ? 0 : 32 - Math.clz32(Mat
 
 let scratch = new Uint32Array(0)
 
-/**
- * Returns a shared fixed-size buffer for loops over a whole shard of the index. The shard's own array is resizable,
- * which makes each access several times slower. The buffer is valid until the next call.
- */
+/** Returns a shared buffer, valid until the next call. The shard's own array is resizable, and so several times slower. */
 function scratchWords(length: number): Uint32Array {
   if (scratch.length < length) scratch = new Uint32Array(Math.ceil(length * 1.25))
   return scratch.subarray(0, length)
@@ -50,21 +47,14 @@ export class FingerprintShard {
   #words = new Uint32Array(0)
   #bucketBits = 0
   #count = 0
-  /**
-   * The lowest place number in this shard of the id index. A place number identifies where on disk a command id is
-   * stored. Entries store their place number as an offset from this number.
-   */
+  /** The lowest place in this shard. Entries store their place as an offset from it. */
   #lowest = 0
   #highest = 0
   #slotsAt = 0
   #slots = 0
   #pending = 0
 
-  /**
-   * This shard of the command id index is rebuilt when its space for new entries is full. That space is divided by
-   * `rebuildFactor`, which is at least 1, so a higher factor causes an earlier rebuild. Call `fill` once before adding
-   * entries.
-   */
+  /** `rebuildFactor`, at least 1, divides the space for new entries, which causes earlier rebuilds. Call `fill` before adding. */
   constructor(rebuildFactor: number) {
     this.#rebuildFactor = rebuildFactor
   }
@@ -81,10 +71,7 @@ export class FingerprintShard {
     return this.#pending >= this.#slots * slotsLoadMax
   }
 
-  /**
-   * Returns true if this shard of the id index has so many expired entries that a rebuild is worthwhile. Each entry
-   * refers to a numbered group of ids on disk, and has expired if that number is below `floor`.
-   */
+  /** Returns true if so many entries have a place below `floor` that a rebuild is worthwhile. */
   isStale(floor: number): boolean {
     return this.#count > pendingMin && floor - this.#lowest > (this.#highest + 1 - this.#lowest) * pendingShareMax
   }
@@ -112,10 +99,7 @@ export class FingerprintShard {
     return found
   }
 
-  /**
-   * Copies each unexpired index entry to `pairs` as two numbers: the stored bits of a command id's hash, and the number
-   * of the on-disk group in which the id is stored. Returns the number of 32-bit words written.
-   */
+  /** Copies the remainder and the place of each unexpired entry to `pairs`. Returns the number of words written. */
   copyTo(pairs: Uint32Array, floor: number): number {
     const [words, lowest, slotsAt] = [scratchWords(this.#words.length), this.#lowest, this.#slotsAt]
     words.set(this.#words)
@@ -140,10 +124,7 @@ export class FingerprintShard {
     return next
   }
 
-  /**
-   * Replaces the contents of this shard of the command id index with the entries in `pairs`. Only the first `length`
-   * array elements are used. Uses a counting sort by hash bucket.
-   */
+  /** Replaces the contents with the entries in the first `length` words of `pairs`, using a counting sort by bucket. */
   fill(pairs: Uint32Array, length: number): void {
     let lowest = length === 0 ? 0 : (pairs[1] as number)
     let highest = lowest

@@ -1,6 +1,8 @@
 /**
  * Defines how home stores follow-ups. Home only keeps the rows and finds them by their due time. The owner decides what
  * happens to each follow-up (`owner/follow-ups`).
+ *
+ * The stored column `lane` divides the rows into ranges of the index, which the owner reads separately.
  */
 
 /** The command or the schedule that sent a follow-up. */
@@ -51,9 +53,8 @@ export const substituteKeyOf = ({ number }: Pick<FollowUpOrigin, 'number'>): str
 
 /** The calls of `perform` that have not succeeded. */
 export interface PerformProgress {
-  /** The total duration of the failed calls and of the pauses after them, in milliseconds. */
+  /** The total duration of the failed calls and of the pauses after them. */
   readonly retriedMs: number
-  /** The number of calls that have failed. */
   readonly attempts: number
   /** The number of consecutive calls that were started, and whose end has not been recorded. */
   readonly starts: number
@@ -81,7 +82,7 @@ export interface StoredFollowUp extends FollowUpOrigin {
   /** The time of the commit that stored the row, in milliseconds since 1970. */
   readonly storedAt?: number | undefined
   readonly command: string
-  /** The key at the time of the send, or of the last call. Operators search for it. The owner uses it only if it cannot validate the follow-up. */
+  /** The key at the time of the send or the last call. Operators search for it. The owner uses it only if validation fails. */
   readonly key?: string | undefined
   readonly tenant: string
   /** The id that the handlers receive, without the command name and the tenant. */

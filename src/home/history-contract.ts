@@ -45,5 +45,5 @@ export interface EntrySearch {
 
 /** The maximum number of rows that one search for waiting commands or dead letters examines. */
 export const entriesScannedMax = 1_000
-/** The stored size at which a page of waiting commands or dead letters ends, in bytes. The row that reaches it is the last one. */
+/** The row with which a page of waiting commands or dead letters reaches this stored size is the last one. */
 export const entriesBytesMax = 128 * 1024

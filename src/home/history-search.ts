@@ -18,7 +18,7 @@ export function matchesId(filter: Omit<OutcomeFilter, 'status'>, scoped: string)
   return (filter.command ?? command) === command && (filter.tenant ?? tenant) === tenant && (filter.id ?? id) === id
 }
 
-/** `body` may be only the start of the document. Every quote inside a JSON string is escaped, so the pattern cannot match within the id. */
+/** `body` may be only the start of the document. Quotes in a JSON string are escaped, so the pattern cannot match in the id. */
 export function summarizeOutcome({ id, status, body, position, at }: Omit<StoredOutcome, 'digest'>): OutcomeSummary {
   const code = status === 'committed' ? undefined : /,"code":("(?:[^"\\]|\\.)*")/.exec(body.slice(0, bodyStartLength))?.[1]
   return { id, status, position, at, code: code === undefined ? null : (JSON.parse(code) as string) }

@@ -14,7 +14,6 @@ import { withServers } from './servers/with-servers.ts'
 export interface FindHomeOptions {
   /** True if the app's definition specifies its home explicitly. */
   readonly named: boolean
-  /** The names of the app's commands. */
   readonly commands: readonly string[]
   readonly outcomesMax: number
 }
@@ -27,8 +26,8 @@ export async function findHome(options: HomeOptions, { named, commands, outcomes
   const path = resolve(options.dataDir, 'journal.sqlite')
   const mayHaveJournal = (existsSync(path) || existsSync(`${path}-wal`)) && !filesOf(options).some((file) => file.path === path)
   const hasJournal = mayHaveJournal && (await (await import('./journal/app-ownership-check.ts')).hasJournal(options, commands))
-  // By default, import the journal (the state file of version 0.1.0) into a home in a SQLite file. With a home in PostgreSQL, the
-  // app could not use a SQLite file, and no other app could use that database.
+  // By default, import the journal into a home in a SQLite file. With a home in PostgreSQL, the app could not use a
+  // SQLite file, and no other app could use that database.
   const defaultHome = hasJournal && homeServerOf(options) !== undefined ? null : options.home
   const home = named ? options.home : await chooseHome({ ...options, home: defaultHome })
   if (hasJournal) await (await import('./journal/import.ts')).importJournal({ ...options, home }, outcomesMax)
@@ -63,8 +62,7 @@ export async function shareHome(options: HomeOptions, identity: NodeIdentity, la
 
 async function reportRecovery(home: Home, app: string, startedAt: number): Promise<void> {
   const { waiting } = await home.counts().catch(async (error: unknown) => {
-    // Close home here, because the caller never gets a reference to it. Ignore errors from closing, because the original error is
-    // more informative.
+    // The caller never gets this home, so close it here. The original error is more informative than one from closing.
     await home.close().catch(() => undefined)
     throw error
   })

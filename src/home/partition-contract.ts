@@ -29,7 +29,6 @@ export interface ServerLayout extends Layout {
   readonly sealedSchemas: readonly string[]
 }
 
-/** Identifies one partition, and says where its home is. */
 export interface Partition {
   readonly index: number
   readonly count: number

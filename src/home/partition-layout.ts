@@ -2,7 +2,6 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Layout } from './partition-contract.ts'
 
-/** The partitions that the app's file declares. */
 export type DeclaredLayout = Pick<Layout, 'count' | 'rules'>
 
 /**

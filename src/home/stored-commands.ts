@@ -2,16 +2,11 @@
 import type { DeadLetter, Entry, KnownId, RedriveResult, StoredOutcome } from './contract.ts'
 
 export interface Lookup {
-  /** Returns the stored outcome for an id, or undefined if the id has no outcome. */
   readonly decided: (id: string) => { readonly digest: string } | undefined
-  /** Returns the waiting command that home stores under an id, or undefined if no such command exists. */
   readonly waiting: (id: string) => Pick<Entry, 'position' | 'digest'> | undefined
 }
 
-/**
- * Splits the commands that home is asked to store into new commands and commands whose id is already known. If several
- * of the commands have the same id, only the first is new, and the others are reported as known.
- */
+/** If several of the commands have the same id, only the first is new, and the others are reported as known. */
 export function splitNewAndKnown(
   entries: readonly Entry[],
   { decided, waiting }: Lookup,
@@ -68,10 +63,7 @@ export interface RedrivePlan {
   readonly ids: string[]
 }
 
-/**
- * Computes the changes that a redrive makes. `deadLetters` must be in order of position. An id is applied only once, so
- * if two dead letters have the same id, only the first is queued again.
- */
+/** `deadLetters` must be in order of position. An id is applied only once, so only its first dead letter is queued again. */
 export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, waits, blocking }: RedriveContext): RedrivePlan {
   const leaving = new Set(deadLetters.map(({ position }) => position))
   const stillBlocked = new Set(blocking.flatMap(({ position, key }) => (leaving.has(position) ? [] : [key])))

@@ -2,8 +2,7 @@
  * Decides whether the 0.1.0 journal in a data directory should be imported into an app's home.
  *
  * Apps may share a directory, so the import requires proof that the journal belongs to the app. The proof is either one
- * of the app's files that was written under the journal, or the app's claim (its ownership record) on a database
- * server.
+ * of the app's files that was written under the journal, or the app's claim on a database server.
  */
 import { basename } from 'node:path'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -14,10 +13,7 @@ import { readHomeSummary, journalsOf } from '../sqlite/read-only-home.ts'
 import { Journal } from './journal.ts'
 import { warn } from './open.ts'
 
-/**
- * Returns true if the data directory has a journal that this app should import. `commands` lists the app's command
- * names. Logs the reason if a journal is ignored. Errors from the journal or from a database server are rethrown.
- */
+/** `commands` are the app's command names. Logs why a journal is ignored. Rethrows the errors of the journal or a server. */
 export async function hasJournal(options: HomeOptions, commands: readonly string[]): Promise<boolean> {
   const files = filesOf(options)
   const isMarked = files.some(({ path }) => readHomeSummary(path) !== null)
@@ -26,15 +22,12 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
   try {
     const wroteOurFile = files.some(({ path }) => journalsOf(path).includes(journal.identity))
     const known = journal.files
-    // Several apps may have used the same journal file of version 0.1.0, one after the other. Each app needs its command ids,
-    // even if another app has already imported the journal.
+    // Several apps may have used the journal in turn. Each needs its command ids, even if another has already imported them.
     if (journal.state === 'taken') return wroteOurFile && !isMarked && files.some(({ name }) => known.has(name))
-    // If the 0.1.0 journal lists the name of one of this app's SQLite files, that is enough to prove that the journal belongs to
-    // this app. If that SQLite file is missing, the import of the journal reports it.
+    // It is proof enough that the journal lists one of this app's files. If that file is missing, the import reports it.
     if (wroteOurFile || files.some(({ name, path }) => known.get(name) === basename(path))) return true
     const claimed = await serversBelongTo(journal.identity, options)
-    // Decide whether the journal (the state file of version 0.1.0) belongs to this app. If no database server records which app
-    // uses it, check whether the journal contains this app's command names. An app that has no databases, or has moved to new
+    // Without a claim on a server, look for the app's command names. An app that has no databases, or has moved to new
     // servers, leaves no other evidence.
     if (claimed ?? (known.size === 0 && !isMarked && journal.hasAnyOf(commands))) return true
     warn(options, `${journal.file.path} is left alone (${journal.contents}): no database of this app belongs to it.`)
@@ -45,8 +38,8 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
 }
 
 /**
- * Opens the journal file of version 0.1.0. If it is unreadable and the app already has a home, logs a warning and
- * returns null instead of throwing. The file may belong to another program, or may be the remains of a deleted journal.
+ * If the journal is unreadable and the app already has a home, logs a warning and returns null. The file may belong to
+ * another program, or may be the remains of a deleted journal.
  */
 function openIfReadable(options: HomeOptions, hasHome: boolean): Journal | null {
   try {

@@ -43,11 +43,7 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
   }
 }
 
-/**
- * Throws 'option-invalid' unless `outcomesMax` is at least twice the number of outcomes to import from the journal of
- * version 0.1.0. Imported outcomes are kept for a full retention period, so the same number of new outcomes must also
- * fit.
- */
+/** Imported outcomes are kept for a full retention period, so as many new ones must also fit. Throws 'option-invalid'. */
 function refuseIfFull({ journal, outcomesMax }: JournalImport): void {
   const { outcomes } = journal.counts
   if (outcomes * 2 <= outcomesMax) return

@@ -85,8 +85,8 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   const { path } = journal.file
   const behind = filesBehind(journal, [home, ...others])
   if (behind.length > 0) {
-    // Skip the import of the old version's journal. The SQLite files have changed since the journal was written, so its redo
-    // could apply work twice. Without the redo, the imported outcomes would report writes that no file contains.
+    // The files have changed since the journal was written, so its redo could apply work twice. Without the redo, the
+    // imported outcomes would report writes that no file contains. So skip the import.
     const why = `a crash prevented its last batches from reaching ${behind.join(', ')}, and the app has run without them`
     warn(
       options,
@@ -106,10 +106,7 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
     records.dead.insert(unknown.map((deadLetter) => ({ ...shiftPosition(deadLetter), blocks: false })))
     deadLetterCount += unknown.length
   }
-  /**
-   * Imports a page of outcomes from the journal (the state file of version 0.1.0). If home has a waiting or failed
-   * command with the same id, that command was resent, and the journal's outcome applies to it.
-   */
+  /** If home has a waiting or failed command with the same id, it was resent, and the journal's outcome applies to it. */
   const insertOutcomes = (page: readonly StoredOutcome[]): void => {
     const decided = records.outcomes.find(page.map(({ id }) => id))
     const applicable = page.filter(({ id, status }) =>
@@ -128,7 +125,7 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   await inTransaction(journalImport, home, async () => {
     runSqliteSteps(home.database, homeTables, home.path)
     const writePages = pageWriter(journalImport, home)
-    // Import dead letters before outcomes. Each dead letter has an outcome in the journal, which would make its id look already known.
+    // Dead letters go first. Each has an outcome in the journal, which would make its id look already known.
     await writePages(journal.deadLetters(), insertDeadLetters)
     await writePages(journal.outcomes(), insertOutcomes)
     for (const parked of [false, true]) await writePages(journal.commands(parked), (page) => insertDeadLetters(page.map(deadLetterOf)))

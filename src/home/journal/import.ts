@@ -27,10 +27,7 @@ import { importIntoSqlite } from './import-into-sqlite.ts'
 import type { Journal } from './journal.ts'
 import { openLockedJournal, warn } from './open.ts'
 
-/**
- * Imports the journal (the state file of version 0.1.0) into home, if the data directory has one. If the data is
- * unusable, throws the same error as a normal start would.
- */
+/** Does nothing without a journal. If the data is unusable, throws the same error as a normal start would. */
 export async function importJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
   const owned = await openLockedJournal(options.dataDir)
   try {

@@ -16,17 +16,13 @@ import { decisionLogOf } from '../sqlite/decision-log.ts'
 import { AppFile } from '../sqlite/app-file.ts'
 import { examineWal, isDamaged } from '../sqlite/wal-check.ts'
 
-/**
- * The format number that is stored in a journal file of version 0.1.0, for each stage of the file's import into home.
- * Version 0.1.0 accepts only the `open` format.
- */
+/** The journal's format number at each stage of the import. Version 0.1.0 accepts only `open`. */
 const formats = { open: 2, closed: 3, taken: 4 } as const
 export type JournalState = keyof typeof formats
 
-/** The maximum numbers of rows and characters in one page. The state file of version 0.1.0 is imported into home one page at a time. */
 const pageRowsMax = 2_048
 const pageCharactersMax = 4 * 1024 ** 2
-/** The number of recent outcomes that are examined to decide which app a journal (the state file of version 0.1.0) belongs to. */
+/** The number of recent outcomes that are examined to decide which app a journal belongs to. */
 const lastOutcomes = 1_000
 
 const commandColumns = 'position, key, id, command, tenant, input, accepted_at as acceptedAt, attempts'
@@ -45,10 +41,7 @@ const isParked = `(parked = 1 or exists (
 
 export class Journal {
   readonly file: AppFile
-  /**
-   * The unique id of the journal (the state file of version 0.1.0). Database servers identify the app by this id, so
-   * home keeps it after the journal is imported.
-   */
+  /** Database servers identify the app by this id, so home keeps it after the import. */
   readonly identity: string
   readonly epoch: number
   /** The highest command position that has been assigned. */
@@ -58,7 +51,7 @@ export class Journal {
   readonly queue: string | null
   readonly state: JournalState
 
-  /** Opens the journal in a data directory for reading. Returns null if there is no journal. Throws 'data-corrupt' or 'data-version'. */
+  /** Opens the journal for reading, or returns null if there is none. Throws 'data-corrupt' or 'data-version'. */
   static openAt(dataDir: string): Journal | null {
     const options = { name: 'journal', path: resolve(dataDir, 'journal.sqlite'), schema: null }
     const { name, path } = options
@@ -101,16 +94,13 @@ export class Journal {
     this.queue = String(meta.get('queue') ?? '') || null
   }
 
-  /** A map from database name to file name, for the SQLite files that version 0.1.0 wrote while it used this journal file. */
+  /** The names of the SQLite files that version 0.1.0 wrote under this journal, by database name. */
   get files(): Map<string, string> {
     const rows = this.file.statement('select name, path from file').all() as { name: string; path: string }[]
     return new Map(rows.map(({ name, path }) => [name, basename(path)]))
   }
 
-  /**
-   * Returns true if any of the given command names occurs among the waiting commands, dead letters or most recent
-   * outcomes in the journal (the state file of version 0.1.0).
-   */
+  /** Looks for these command names among the waiting commands, the dead letters and the most recent outcomes. */
   hasAnyOf(commands: readonly string[]): boolean {
     const sent = this.file.statement(
       `select substr(id, 1, instr(id, '/') - 1) as name from (select id from outcome order by n desc limit ${lastOutcomes})
@@ -119,17 +109,13 @@ export class Journal {
     return (sent.all() as { name: string }[]).some(({ name }) => commands.includes(name))
   }
 
-  /** Runs SQLite's quick integrity check on the journal. Throws 'data-corrupt' if the check fails. */
+  /** Runs SQLite's quick integrity check. Throws 'data-corrupt'. */
   check(): void {
     const { quick_check: finding } = this.file.statement('pragma quick_check(1)').get() as { quick_check: string }
     if (finding !== 'ok') throw corruptFileError(this.file, finding)
   }
 
-  /**
-   * Records in the journal (the state file of version 0.1.0) how far its import has progressed. The journal must be
-   * open for writing. `done` lists the databases that have been moved to a home. They are removed from the journal's
-   * list of files.
-   */
+  /** The journal must be open for writing. The databases in `done` have moved to a home, and leave the list of files. */
   async setState(state: JournalState, done: readonly { readonly name: string }[] = []): Promise<void> {
     this.file.writeSync(() => {
       this.file.statement("update meta set value = ? where name = 'format'").run(formats[state])
@@ -147,24 +133,17 @@ export class Journal {
       .get() as { outcomes: number; waiting: number; dead: number }
   }
 
-  /** A human-readable summary of the journal's contents. */
   get contents(): string {
     const { outcomes, waiting, dead } = this.counts
     return `outcomes: ${outcomes}, waiting commands: ${waiting}, dead letters: ${dead}`
   }
 
-  /**
-   * Yields the outcomes from the journal file of version 0.1.0, in pages. Their input digests keep the 0.1.0 format,
-   * because the inputs are no longer stored (see `isSameInput` in std/json/json-digest.ts).
-   */
+  /** The digests keep their 0.1.0 format, because the inputs are no longer stored (`isSameInput` in std/json/json-digest.ts). */
   outcomes(): Generator<StoredOutcome[]> {
     return this.#pages(`${selectOutcomes} order by n`, (row: WithChecksum<StoredOutcome>) => this.#outcomeOf(row), 'body')
   }
 
-  /**
-   * Yields pages of the parked commands if `parked` is true, and of the other waiting commands if it is false. If
-   * several commands have the same id, only the first is included.
-   */
+  /** Yields the parked commands, or else the other waiting ones. Of several commands with one id, only the first is included. */
   commands(parked: boolean): Generator<Entry[]> {
     return this.#pages(
       `select ${commandColumns}, crc from entry where ${isParked} = ${Number(parked)}
@@ -209,22 +188,17 @@ export class Journal {
     return this.#pages('select topic, key, id, headers, body, at from event order by n', (row: StoredEvent) => ({ ...row }), 'body')
   }
 
-  /** Returns the outcome for an id, or null. This scans all outcomes, so use it only for a single lookup by an operator. */
+  /** Scans all outcomes, so use it only for a single lookup by an operator. */
   outcome(id: string): StoredOutcome | null {
     const row = this.file.statement(`${selectOutcomes} where id = ?`).get(id) as WithChecksum<StoredOutcome> | undefined
     return row === undefined ? null : this.#outcomeOf(row)
   }
 
-  /** Returns the position of the waiting command with this id, or null if no such command exists. */
   waiting(id: string): number | null {
     return (this.file.statement('select min(position) as position from entry where id = ?').get(id) as { position: number | null }).position
   }
 
-  /**
-   * The commit decisions that the journal of version 0.1.0 stores for transactions on database servers. This decision
-   * log is named 'journal', because the global ids (gids) of those transactions refer to it by that name. Adding or
-   * deleting a decision requires the journal's file to be open for writing.
-   */
+  /** This log is named 'journal', because the gids refer to it by that name. To change it, the file must be open for writing. */
   get decisions(): DecisionLog {
     return decisionLogOf('journal', this.file, 'decision')
   }
@@ -246,7 +220,7 @@ export class Journal {
     }
   }
 
-  /** Runs a query and yields its rows in pages of limited size. The size of an item is the length of its `sizeField` property. */
+  /** The size of an item, which limits a page, is the length of its `sizeField`. */
   *#pages<Row, SizeField extends string, Item extends Record<SizeField, string>>(
     select: string,
     itemOf: (row: Row) => Item,

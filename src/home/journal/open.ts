@@ -10,16 +10,10 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
 
-/**
- * The maximum time to wait for the lock on the journal (the state file of version 0.1.0), in milliseconds. A killed
- * node needs a moment to exit and release the lock.
- */
+/** A killed node needs a moment to exit and release the lock. */
 const lockWaitMsMax = 1_000
 
-/**
- * Opens the journal of version 0.1.0 in a data directory for reading. Returns null if there is no journal, or if home
- * has already imported it.
- */
+/** Opens the journal for reading. Returns null if there is none, or if home has already imported it. */
 export function openPendingJournal(dataDir: string): Journal | null {
   const journal = Journal.openAt(dataDir)
   if (journal?.state !== 'taken') return journal
@@ -27,10 +21,7 @@ export function openPendingJournal(dataDir: string): Journal | null {
   return null
 }
 
-/**
- * Opens the journal (the state file of version 0.1.0) for writing, however far its import has progressed, and holds its
- * lock until `close` is called. Throws 'data-in-use' if another process holds the lock.
- */
+/** Opens the journal for writing in any state, and holds its lock until `close`. Throws 'data-in-use' if the lock is held. */
 export async function openLockedJournal(dataDir: string): Promise<{ readonly journal: Journal; close(): void } | null> {
   const release = await lock(dataDir)
   let journal: Journal | null = null

@@ -16,15 +16,13 @@ import { fsyncPath } from '../sqlite/backup/atomic-replace.ts'
 import type { Journal } from './journal.ts'
 
 /**
- * Applies the missing redo from the journal (the state file of version 0.1.0) to each SQLite file. Writes nothing
- * unless all files are consistent with the journal. Afterwards the files are synced to disk and open for writing.
- * Throws 'data-diverged' or 'data-corrupt'.
+ * Writes nothing unless all files are consistent with the journal. Afterwards the files are synced to disk and open for
+ * writing. Throws 'data-diverged' or 'data-corrupt'.
  */
 export async function redoFiles(journal: Journal, files: readonly AppFile[]): Promise<void> {
   refuseOmittedFiles(journal, files)
   const pending = files.map((file) => ({ file, redo: missingRedo(journal, file) }))
-  // Sync the journal (the state file of version 0.1.0) to disk first. A killed node may have left commits that are only in the
-  // operating system's page cache.
+  // Sync the journal first. A killed node may have left commits that are only in the operating system's page cache.
   syncLog(journal.file)
   for (const { file, redo } of pending) {
     await file.open()
@@ -36,7 +34,7 @@ export async function redoFiles(journal: Journal, files: readonly AppFile[]): Pr
   }
 }
 
-/** Returns the database names of the SQLite files that are missing some of the batches in the Headrace 0.1.0 journal. */
+/** Returns the database names of the files that lack some of the journal's batches. */
 export function filesBehind(journal: Journal, files: readonly AppFile[]): string[] {
   const later = journal.file.statement('select 1 from redo where file = ? and batch > ?')
   return files.filter((file) => later.get(file.name, batchOf(journal, file) ?? 0) !== undefined).map(({ name }) => name)

@@ -9,7 +9,7 @@ import { clusterState, clusterStateIn } from '../postgres/cluster-statements.ts'
 import * as sql from '../postgres/statements.ts'
 import { closeWithTimeout, deploymentOf } from '../servers/recovery.ts'
 
-/** An owner whose node has sent no heartbeat for this many milliseconds does not count as running. */
+/** An owner whose node has sent no heartbeat for this long does not count as running. */
 const silentMsMax = 5_000
 
 export interface ExistingHome {

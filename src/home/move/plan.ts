@@ -33,7 +33,7 @@ export interface MovePlan {
   readonly path: string
 }
 
-/** Returns null if there is nothing to move. Throws 'database-claimed' or 'data-diverged' if file and databases do not belong together. */
+/** Returns null if nothing must move. Throws 'database-claimed' or 'data-diverged' if file and databases do not match. */
 export async function planMove(options: MoveOptions): Promise<MovePlan | null> {
   const handle = homeServerOf(options) as ParticipantHandle
   const path = options.file ?? homeFileOf({ ...options, home: null }).path

@@ -22,9 +22,7 @@ import { initialRotation, lastSegment, rotateIfDue, withOutcomes } from '../post
 import { deploymentOf, retryWhileUnavailable } from '../servers/recovery.ts'
 import { readExistingHome } from './existing-home.ts'
 
-/** The timeout for the statement that writes one page of rows, in milliseconds. */
 const pageMsMax = 60_000
-/** The number of decisions or blocked keys in one page. */
 const pageRowsMax = 1_000
 /**
  * How far the new home's epoch is ahead of its source's. A copy of the source raises its own epoch at every refused
@@ -55,7 +53,7 @@ export interface WriteSteps {
   close(epoch: PartitionEpoch): Promise<void>
 }
 
-/** Writes and commits the home. Does not throw if the commit has succeeded, unless the app is stopping or the server stays unavailable. */
+/** Does not throw if the commit has succeeded, unless the app is stopping or the server stays unavailable. */
 export async function writeHome(
   participant: PostgresParticipant,
   contents: HomeContents,

@@ -8,9 +8,8 @@ import { protectNotedMarkers, ServerLossDetector } from '../servers/server-loss-
 import { deploymentOf } from '../servers/recovery.ts'
 import { takeOverServers } from '../servers/with-servers.ts'
 
-/** The maximum time to wait for the databases to close, in milliseconds. */
 const closeMsMax = 5_000
-/** The maximum number of decisions to move. Only the decisions that recovery could not delete are left to move. */
+/** Only the decisions that recovery could not delete are left to move. */
 export const decisionsMax = 1_000_000
 
 /** `source` is a home file or a journal, which this process has locked. Claims the servers, and throws as a start on `source` would. */

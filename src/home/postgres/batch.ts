@@ -24,15 +24,11 @@ export class PostgresBatch implements DecidingBatch {
   readonly #dependencies: BatchDependencies
   readonly #failures = new BatchFailures()
   readonly #database: Database
-  /**
-   * The result of setting the latest savepoint. If it rejects, no rollback is sent, because the rollback would go back
-   * to the previous savepoint.
-   */
+  /** If the latest savepoint could not be set, no rollback is sent, because it would go back to the previous savepoint. */
   #savepoint = Promise.resolve()
-  /** True while the server has not yet responded to the latest savepoint. */
   #isSavepointPending = false
   #open = true
-  /** True if some statements are sent together with the commit, so that their results arrive only with the commit's response. */
+  /** True if some statements are sent with the commit, so that their results arrive only with its response. */
   #waitsForCommit = false
 
   constructor(dependencies: BatchDependencies) {
@@ -107,10 +103,7 @@ export class PostgresBatch implements DecidingBatch {
     return this.#failures.trackRollback(this.#savepoint.then(() => this.#dependencies.branch.rollbackToSavepoint()))
   }
 
-  /**
-   * Only checks whether a database call of the batch has failed, and sends nothing. The savepoint is released together
-   * with the next savepoint, or by the commit.
-   */
+  /** Sends nothing, and only checks for a failed call. The next savepoint or the commit releases the savepoint. */
   releaseSavepoint(): Promise<void> {
     return this.#failures.check()
   }

@@ -22,10 +22,7 @@ export const selectOwner = (): PipelineStatement => query('select app, queue fro
  */
 export type StoredNodeInfo = NodeInfo & { readonly pooled: boolean; readonly tagging?: string | undefined }
 
-/**
- * Registers a node, and returns a row on success. If another node has the same name, this succeeds only if that node
- * has sent no heartbeat for `silentMsMin` milliseconds.
- */
+/** Returns a row on success. A node with the same name is replaced only if it has sent no heartbeat for `silentMsMin`. */
 export const upsertNode = (name: string, incarnation: string, info: StoredNodeInfo, silentMsMin: number): PipelineStatement =>
   query(
     `insert into headrace.headrace_node as known (name, life, joined, beat, beat_at, draining, about)
@@ -40,17 +37,10 @@ returning 1`,
     silentMsMin,
   )
 
-/**
- * Returns the SQL expression for an owner's advisory lock key, which is derived from the owner's unique name. The
- * owner's session holds the lock exclusively. Other nodes try to acquire it in shared mode to check whether the owner
- * is alive.
- */
+/** The owner's session holds this advisory lock exclusively. Other nodes try it in shared mode to see if the owner is alive. */
 const ownerLock = (owner: string): string => `hashtextextended(${owner}, 4712)`
 
-/**
- * Tries to acquire the owner's advisory lock without waiting. A lost session that the server has not closed yet may
- * still hold the lock.
- */
+/** Does not wait. A lost session that the server has not closed yet may still hold the lock. */
 export const tryOwnerLock = (owner: string): PipelineStatement => query(`select pg_try_advisory_lock(${ownerLock('$1')}) as held`, owner)
 export const releaseLocks = (): PipelineStatement => query('select pg_advisory_unlock_all()')
 
@@ -63,14 +53,11 @@ export const heartbeat = (name: string, incarnation: string, info: StoredNodeInf
     JSON.stringify(info),
   )
 
-/** Reads and locks the last heartbeat of the node that owns home. That node cannot write another heartbeat until this transaction ends. */
+/** The owner's node cannot write another heartbeat until this transaction ends. */
 export const lockOwnerHeartbeat = (): PipelineStatement =>
   query('select beat, about from headrace.headrace_node where name = (select node from headrace.headrace_home) for share')
 
-/**
- * Selects the server's start time, which identifies the server. After a failover, the promoted standby has a different
- * start time than the old primary.
- */
+/** The start time identifies the server. After a failover, the promoted standby has another one than the old primary. */
 const serverStart = '(extract(epoch from pg_postmaster_start_time()) * 1000)::bigint as server'
 
 /** Reads the state of home and of all nodes. Returns one row per node, or a single row if no node is registered. */
@@ -81,10 +68,7 @@ export const clusterState = (): PipelineStatement =>
   extract(epoch from clock_timestamp() - known.beat_at) * 1000 as silent_ms
 from (select 1) as always left join headrace.headrace_home as home on home.one left join headrace.headrace_node as known on true`)
 
-/**
- * Returns a row if the node table is part of a logical replication subscription. The query relies on the table
- * containing at least this node's row.
- */
+/** Returns a row if the node table is part of a logical replication subscription. The table must contain this node's row. */
 export const subscribed = (): PipelineStatement =>
   query('select 1 from pg_subscription_rel where srrelid in (select tableoid from headrace.headrace_node)')
 
@@ -92,10 +76,7 @@ export const subscribed = (): PipelineStatement =>
 export const subscribing = (): PipelineStatement =>
   query('select 1 from pg_subscription join pg_database on pg_database.oid = subdbid where subenabled and datname = current_database()')
 
-/**
- * Computes how many more connections the limits of the server, the database and the role allow. Every role can count
- * sessions, even if it cannot see their details.
- */
+/** Applies the limits of the server, the database and the role. Every role can count sessions, even without their details. */
 export const connectionsLeft = (): PipelineStatement =>
   query(`select least(
   current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
@@ -106,7 +87,7 @@ export const connectionsLeft = (): PipelineStatement =>
 
 /** The name of the row in the node table that holds back home's owner. No node can have this name. */
 const holdName = '(hold)'
-/** A hold ends by itself if it is not renewed for this long, in milliseconds. */
+/** A hold ends by itself if it is not renewed for this long. */
 export const holdMsMax = 4_000
 
 /** Starts or renews the hold. Earlier releases take the row for a node that cannot become the owner. */
@@ -120,7 +101,6 @@ on conflict (name) do update set beat_at = excluded.beat_at returning 1`,
 
 export const endHold = (): PipelineStatement => leave(holdName, '')
 
-/** Selects the nodes that have sent a heartbeat within the last `ms` milliseconds. */
 export const liveNodes = (ms: number): PipelineStatement =>
   query(
     'select name, about from headrace.headrace_node where name <> $1 and extract(epoch from clock_timestamp() - beat_at) * 1000 < $2::int',
@@ -157,10 +137,7 @@ function ownershipIn(home: Row, ownerRow: Row | undefined): Ownership {
   }
 }
 
-/**
- * Parses a node's stored information. Nodes of older versions omit `fit` (whether the node is able to be the owner), so
- * it defaults to true.
- */
+/** Nodes of older versions omit `fit`, so it defaults to true. */
 export const nodeInfoIn = (row: Row): StoredNodeInfo =>
   Object.assign({ fit: true }, JSON.parse(String(row['about'])) as Omit<StoredNodeInfo, 'fit'>)
 
@@ -187,16 +164,13 @@ export const removeNode = (name: string, heartbeatCount: number): PipelineStatem
 export const leave = (name: string, incarnation: string): PipelineStatement =>
   query('delete from headrace.headrace_node where name = $1 and life = $2 returning 1', name, incarnation)
 
-/**
- * A new owner records a unique name for itself in home. That name lists the database servers that hosted home during
- * the most recent takeovers. This is the maximum number of servers in the list.
- */
+/** The maximum number of servers that an owner's name lists (see `nextOwnerName`). */
 const takeoversMax = 4
 
 /**
  * Builds the unique name under which a new owner opens home. The name also records two facts:
- * - The id of the previous ownership term (period of ownership), if its owner closed home cleanly. In that case, no
- *   batch that a node saw during that term has been lost.
+ * - The id of the previous term, if its owner closed home cleanly. In that case, no batch that a node saw during that
+ *   term has been lost.
  * - The database servers that most recently hosted home, each with the lowest batch number at which a takeover happened
  *   on that server (see `lost-batch-detector.ts`).
  */
@@ -207,10 +181,7 @@ export function nextOwnerName({ ownership: before, server, batch }: ClusterState
   return [name, before?.closed === true ? before.term : '-', ...all.map((each) => `${each.server}@${each.batch}`)].join(' ')
 }
 
-/**
- * Parses the takeover history from the owner's name: the servers and batch numbers at which home was taken over, newest
- * first. The history is empty after a takeover by a node of version 0.2.0.
- */
+/** Returns the takeovers that the owner's name lists, newest first. There are none after a takeover by version 0.2.0. */
 export function takeoversOf(ownership: Ownership | null): ServerBatch[] {
   return (ownership?.owner.split(' ').slice(2) ?? []).map((each) => {
     const [server = '', batch] = each.split('@')
@@ -219,8 +190,8 @@ export function takeoversOf(ownership: Ownership | null): ServerBatch[] {
 }
 
 /**
- * Returns the id of the current ownership term. The id includes the epoch, because an owner raises its epoch when it
- * does not know whether a batch committed. After that, the same batch numbers may refer to different batches.
+ * A term's id includes the epoch, because an owner raises its epoch when it does not know whether a batch committed.
+ * After that, the same batch numbers may refer to different batches.
  */
 const termOf = ({ owner, epoch }: Row): string => `${String(owner).split(' ')[0]}:${String(epoch)}`
 
@@ -246,7 +217,7 @@ left join headrace.headrace_stale as stale on stale.place = later.n % ${invalida
 
 export function invalidationsIn(rows: readonly Row[], since: ObservedBatch | null, taggingKey?: string): Invalidations {
   const home = rows[0] ?? { owner: '', epoch: 0, batch: 0 }
-  // Refuse results from a standby server. It may lack the latest writes, and there is no way to know how current its next read will be.
+  // A standby server may lack the latest writes, and there is no way to know how current its next read will be.
   if (home['behind'] === true)
     throw new HeadraceError(
       'engine-unavailable',

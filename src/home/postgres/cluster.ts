@@ -45,27 +45,16 @@ import { prepareHomeDatabase, openPostgresHome, refuseOtherHome, type Takeover }
 
 /** One connection is for heartbeats, and the other is for concurrent queries. */
 const connectionsMax = 2
-/**
- * A node with the same name counts as dead after `silentMsMin` without a heartbeat. A joining node waits up to
- * `nameMsMax` for that. Both are in milliseconds.
- */
+/** A node with the same name counts as dead after `silentMsMin` without a heartbeat. A joining node waits up to `nameMsMax`. */
 const silentMsMin = 2_000
 const nameMsMax = 4_000
 const namePauseMs = 200
-/** The maximum time to wait for the response to a heartbeat, in milliseconds. */
 const heartbeatTimeoutMs = 2_000
-/**
- * The timeout for deregistering this node at shutdown, in milliseconds. If deregistering fails, the other nodes soon
- * notice the missing heartbeats.
- */
+/** If deregistering at shutdown fails, the other nodes soon notice the missing heartbeats. */
 const leaveMsMax = 500
-/** How long a starting node waits for the checks of the app's other databases, in milliseconds. */
 const serverChecksMsMax = 2_000
 
-/**
- * Connects this node to a shared home in PostgreSQL. Throws 'database-claimed', 'database-unfit' or 'queue-differs'.
- * Throws 'engine-unavailable' if the server is still unreachable after `databaseWaitMs`.
- */
+/** Throws 'database-claimed', 'database-unfit' or 'queue-differs', or 'engine-unavailable' after `databaseWaitMs`. */
 export async function sharePostgresHome(
   options: HomeOptions,
   handle: ParticipantHandle,
@@ -99,7 +88,7 @@ export async function sharePostgresHome(
   }
 }
 
-/** The names of the checks that fail on a read-only server. Such a server counts as unavailable, because a failover may be in progress. */
+/** The checks that fail on a read-only server. Such a server counts as unavailable, because a failover may be in progress. */
 const readOnlyChecks: readonly unknown[] = ['writable', 'read-only']
 
 const isUnavailable = (error: unknown): boolean =>
@@ -113,8 +102,8 @@ async function checkServers(options: HomeOptions): Promise<void> {
 }
 
 /**
- * Records that the query cache was told to clear itself, by a result of `invalidatedSince`. The cleared cache holds no
- * data from batch number `upTo` or earlier batches. The field `of` is the home that committed those batches.
+ * A result of `invalidatedSince` that told the cache to clear itself. The cleared cache holds no data from the batches
+ * up to `upTo`, which the home `of` committed.
  */
 interface CacheFlush {
   readonly by: ObservedBatch
@@ -133,22 +122,14 @@ class PostgresCluster implements SharedHome {
   readonly #lossDetector: LostBatchDetector
   readonly #lifetime = new Lifetime(homeClosedError)
   #connection: PostgresConnection
-  /**
-   * Resolves when the heartbeat session has been replaced, after the session was lost or its server became read-only.
-   * Null if no reconnect is in progress.
-   */
+  /** Resolves when a lost or read-only heartbeat session has been replaced. Null if no reconnect is in progress. */
   #renewing: Promise<void> | null = null
   /** The name of the owner whose advisory lock the heartbeat session should hold, or null if it should hold no lock. */
   #owner: string | null = null
   #holdsLock = false
-  /** The home that this node most recently opened as the owner. */
   #home: PostgresHome | null = null
-  /**
-   * Closes the connections that have received no data since the heartbeat session timed out. Null while the heartbeat
-   * session is healthy.
-   */
+  /** Closes the connections that have received no data since the heartbeat session timed out. Null while it is healthy. */
   #closeSuspectConnections: (() => void) | null = null
-  /** The most recent heartbeat connection that timed out. */
   #timedOutConnection: PostgresConnection | null = null
   /** The latest request to clear the cache because home has lost batches. */
   #pendingFlush: CacheFlush | null = null
@@ -219,8 +200,7 @@ class PostgresCluster implements SharedHome {
       })
       return await withServers(this.#home, otherServersOf(options), options)
     } catch (error) {
-      // Release the advisory lock that shows other nodes that the owner is alive. Errors can be ignored, because a lost session
-      // has also lost its lock.
+      // Release the owner's lock. Errors can be ignored, because a lost session has also lost its lock.
       await this.#acquireOwnerLock(null).catch(() => undefined)
       // 'row-locked' means that home's row is locked, either by the current owner or by another node that is taking over.
       throw HeadraceError.is(error) && error.code === 'row-locked' ? new HeadraceError('home-taken', undefined, { cause: error }) : error
@@ -262,8 +242,7 @@ class PostgresCluster implements SharedHome {
   }
 
   async invalidatedSince(since: ObservedBatch | null): Promise<Invalidations> {
-    // An earlier call may have returned a batch number together with a request to clear the cache. If the caller now passes that
-    // batch as `since`, the caller has cleared its cache.
+    // A caller that passes the batch of a request to clear the cache as `since` has cleared its cache.
     if (since !== null && since === this.#pendingFlush?.by) this.#completedFlush = this.#pendingFlush
     const home = this.#home
     const last = home?.batch ?? 0
@@ -272,9 +251,8 @@ class PostgresCluster implements SharedHome {
     const [result] = await this.#participant.lookup([sql.invalidatedSince(since?.batch ?? 0, taggingKey)])
     const invalidations = sql.invalidationsIn(result?.rows ?? [], since, taggingKey)
     if (invalidations.seen.batch >= known) return invalidations
-    // Home has lost batches that this node committed as the owner. The cache may contain data from these batches. That is
-    // possible even if the caller has seen the invalidations only up to an earlier batch (`since`). The affected keys are
-    // unknown, so clear the whole cache.
+    // Home has lost batches that this node committed as the owner. The cache may contain their data, even if `since` is
+    // an earlier batch. The affected keys are unknown, so clear the whole cache.
     this.#pendingFlush = { by: invalidations.seen, of: home, upTo: last }
     return { ...invalidations, keys: null }
   }
@@ -291,8 +269,7 @@ class PostgresCluster implements SharedHome {
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       const { name, life: incarnation } = this.#identity
-      // Deregister over the heartbeat session, so that the statement runs after all earlier statements. No statement that could
-      // register the node again follows it.
+      // Use the heartbeat session, so that no statement that could register the node again runs after this one.
       if (this.#identity.hasFailed?.() !== true)
         await withTimeout(this.#send(sql.leave(name, incarnation)), leaveMsMax).catch(() => undefined)
       this.#connection.destroy()
@@ -306,7 +283,7 @@ class PostgresCluster implements SharedHome {
     return { ...state, isSubscriber }
   }
 
-  /** Runs a query on a system catalog and returns true if it finds a row. Returns null if this role is not allowed to read the catalog. */
+  /** Returns null if this role is not allowed to read the system catalog that the statement queries. */
   async #hasRow(part: PipelineStatement): Promise<boolean | null> {
     try {
       const [found = []] = await this.#queryInSession(part)
@@ -363,7 +340,7 @@ class PostgresCluster implements SharedHome {
     }
   }
 
-  /** Replaces the database session that sends heartbeats, and acquires the owner's advisory lock again in the new session. */
+  /** Replaces the heartbeat session, and acquires the owner's lock again in the new one. */
   async #renew(): Promise<void> {
     if (this.#connection.lost?.code === 'engine-timeout' && this.#connection !== this.#timedOutConnection) {
       this.#timedOutConnection = this.#connection
@@ -403,8 +380,7 @@ function refuseChanged(
   // This node's own takeover of home has already committed, but the database's response to that commit was lost.
   if (row?.['owner'] === self.owner) return
   const heartbeatCount = nodes.find(({ name }) => name === ownership?.node)?.beat
-  // If the owner's node has closed home or is unable to serve it, its new heartbeats do not prevent the takeover. Such a node
-  // continues to send heartbeats.
+  // A node that has closed home or cannot serve it still sends heartbeats, which do not prevent the takeover.
   const free = ownership?.node === self.node || ownership?.closed === true || (heartbeat !== undefined && !sql.nodeInfoIn(heartbeat).fit)
   const same =
     row?.['owner'] === ownership?.owner &&

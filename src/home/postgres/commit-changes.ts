@@ -14,15 +14,12 @@ export type Counts = {
   lastEvent: number
 }
 
-/**
- * Runs a separate commit that stores the result of `make`: the new state of the outcome tables, which are used in
- * rotation. Nothing else writes to home while `make` runs.
- */
+/** Stores the result of `make` in a separate commit. Nothing else writes to home while `make` runs. */
 export type WriteRotation = (make: (changes: CommitChanges) => Promise<TableRotation> | TableRotation) => Promise<void>
 
 export class CommitChanges {
   readonly parts: PipelineStatement[] = []
-  /** The functions that update the owner's in-memory counters from each statement's result, keyed by the statement's index in `parts`. */
+  /** The functions that update the counters from each statement's result, by the statement's index in `parts`. */
   readonly #effects = new Map<number, (result: Result) => void>()
   readonly #counts: Counts
 
@@ -30,7 +27,7 @@ export class CommitChanges {
     this.#counts = counts
   }
 
-  /** Updates the in-memory counters from the statements' results. Call this after the commit has succeeded. */
+  /** Updates the counters. Call this after the commit has succeeded. */
   applyResults(results: readonly Result[]): void {
     for (const [index, effect] of this.#effects) effect(results[index] as Result)
   }
@@ -74,7 +71,7 @@ export class CommitChanges {
     if (numbers.length > 0) this.#add(followUpSql.rescheduleFollowUps(numbers))
   }
 
-  /** Inserts waiting commands. Each command must be new to home, or must have been deleted earlier in the same commit. */
+  /** Each command must be new to home, or must have been deleted earlier in the same commit. */
   insertCommands(entries: readonly Entry[], parked = false): void {
     if (entries.length === 0) return
     this.#add(sql.insertCommands(entries, parked), () => {

@@ -26,23 +26,16 @@ import { isResponsive } from '../batch-failures.ts'
 import type { CommitChanges, Counts } from './commit-changes.ts'
 import * as sql from './statements.ts'
 
-/**
- * How long to keep querying home for the result of an unconfirmed commit, in milliseconds. After that the owner stops,
- * and the next owner finds out the result.
- */
+/** How long to query home for the result of an unconfirmed commit. Then the owner stops, and the next owner finds it out. */
 const resolveMsMax = 30_000
 const retryBaseMs = 20
 const retryMsMax = 1_000
-/**
- * The timeout for counting the waiting commands and events, in milliseconds. After an outage, the backlog is large and
- * must be read from disk.
- */
+/** After an outage, the backlog is large and must be read from disk, so counting it takes long. */
 const longReadMsMax = 60_000
-/** The interval at which the server is probed during a long read, in milliseconds. */
 const longReadProbeMs = 1_000
-/** The maximum time to wait for a commit that may still be in progress, in milliseconds. After that, the commit's session is terminated. */
+/** How long to wait for a commit that may still be in progress. After that, its session is terminated. */
 const lockTimeoutMs = 2_000
-/** The error codes that indicate that the row with home's state, which every commit updates, stayed locked for longer than the timeout. */
+/** These codes mean that home's row, which every commit updates, stayed locked for longer than the timeout. */
 const lockedCodes: ReadonlySet<string> = new Set(['sql-busy', 'engine-timeout'])
 /** The name of home's transactions in error messages. */
 const gid = 'home'
@@ -62,10 +55,7 @@ export class FencedWriter {
   readonly #dependencies: FencedWriterDependencies
   readonly #openedAt = performance.now()
   #row: sql.HomeRow
-  /**
-   * The highest epoch that this owner has tried to write to home. It is greater than `row.epoch` until home has
-   * confirmed the new epoch.
-   */
+  /** The highest epoch that this owner has tried to write. It exceeds `row.epoch` until home has confirmed it. */
   #epochRequested: number
   #failure: HeadraceError | null = null
 
@@ -80,18 +70,12 @@ export class FencedWriter {
     return this.#row
   }
 
-  /**
-   * The total time for which home has been open, in milliseconds. Outcomes expire by this clock, so a jump of the wall
-   * clock cannot make an id expire early.
-   */
+  /** How long home has been open in total. Outcomes expire by this clock, so a jump of the wall clock expires no id early. */
   get openMs(): number {
     return Math.floor(this.#dependencies.initialRow.openMs + performance.now() - this.#openedAt)
   }
 
-  /**
-   * Begins a transaction. Throws 'engine-unavailable' while home has not confirmed a raised epoch. No command is blamed
-   * for that error, and it is safe to retry.
-   */
+  /** Throws 'engine-unavailable' while home has not confirmed a raised epoch. That blames no command, and is safe to retry. */
   async begin(lockTimeoutMs?: number): Promise<PostgresBranch> {
     try {
       if (this.#epochRequested > this.#row.epoch) await this.#raiseEpoch()
@@ -146,23 +130,18 @@ export class FencedWriter {
     return participant.begin({ gid, statementTimeoutMs, lockTimeoutMs })
   }
 
-  /**
-   * Determines whether a commit that returned an error took effect anyway. Throws 'fenced' or 'storage-failed', after
-   * which this owner must stop.
-   */
+  /** Finds out if a failed commit took effect anyway. Throws 'fenced' or 'storage-failed', after which this owner must stop. */
   async #isCommitted(batch: number, error: HeadraceError): Promise<boolean> {
     const { participant } = this.#dependencies
     const unknown = error.code === 'transaction-unknown'
-    // SQLSTATE 22012 is a division by zero. Either the fence has deliberately divided by zero to refuse the commit, or the error
-    // comes from the app's own SQL.
+    // Either the fence has deliberately divided by zero (22012) to refuse the commit, or the app's own SQL has.
     const refused = error.details?.['sqlState'] === '22012'
     if (!unknown && !refused && error.code !== 'engine-unavailable') return false
     const startedAt = performance.now()
     for (let attempt = 0; ; attempt++) {
       try {
         const committed = (await this.#raiseEpoch(batch)) === batch
-        // Recount home's rows in the database. The in-memory counters are normally updated from the row counts in the commit's
-        // response, which was lost.
+        // The counters are normally updated from the row counts in the commit's response, which was lost.
         if (committed) await this.#recount()
         return committed
       } catch (cause) {
@@ -170,8 +149,7 @@ export class FencedWriter {
         const hidesUnknownResult = this.#failure !== null && this.#failure.code !== 'fenced'
         if (unknown && hidesUnknownResult) throw commitUnknownError(participant.name, 'before home was closed', cause)
         this.throwIfFailed()
-        // Nothing was committed. The statement that fences off outdated owners refuses a commit by raising a division-by-zero
-        // error, but the app's SQL may have raised the same error. So report the server as unavailable and blame no command.
+        // Nothing was committed. The division by zero may come from the fence or from the app's SQL, so blame no command.
         if (!unknown) throw unavailableError(error)
         if (performance.now() - startedAt > resolveMsMax)
           throw this.fail(commitUnknownError(participant.name, `within ${resolveMsMax} ms`, cause))
@@ -180,10 +158,7 @@ export class FencedWriter {
     }
   }
 
-  /**
-   * Reloads the in-memory counters from home. `lastEvent` never decreases, because published events are deleted from
-   * home and their numbers must not be reused.
-   */
+  /** `lastEvent` never decreases, because published events are deleted from home and their numbers must not be reused. */
   async #recount(): Promise<void> {
     const { lastEvent } = this.counts
     const counts = await countWaiting(this.#dependencies.participant)
@@ -209,8 +184,7 @@ export class FencedWriter {
       this.#row = { ...this.#row, epoch }
       return batch
     } catch (error) {
-      // The server may have received only part of a message from this owner, and may be waiting for the rest while home's row is
-      // locked. Terminate that session.
+      // The server may have received only part of this owner's message, and may wait for the rest while home's row is locked.
       if (HeadraceError.is(error) && lockedCodes.has(error.code)) await participant.terminateOlderSessions(lock, last + 1)
       throw error
     } finally {
@@ -219,10 +193,7 @@ export class FencedWriter {
   }
 }
 
-/**
- * Converts 'transaction-unknown' to the retryable 'engine-unavailable'. Use this only when the unconfirmed commit is
- * known to have changed nothing.
- */
+/** Makes 'transaction-unknown' retryable. Use this only when the unconfirmed commit is known to have changed nothing. */
 function unknownAsUnavailable(error: HeadraceError): HeadraceError {
   return error.code === 'transaction-unknown' ? unavailableError(error) : error
 }
@@ -235,7 +206,6 @@ function unavailableError(error: HeadraceError): HeadraceError {
   return new HeadraceError('engine-unavailable', error.message, { cause: error })
 }
 
-/** Queries home for the counters that the owner keeps in memory. */
 export async function countWaiting(participant: PostgresParticipant): Promise<Counts> {
   const [counted = {}] = await runLongRead(participant, sql.counts())
   return Object.fromEntries(Object.entries(counted).map(([name, value]) => [name, Number(value)])) as unknown as Counts

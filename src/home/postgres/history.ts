@@ -25,7 +25,10 @@ const rowsPerBlockSql = "current_setting('block_size')::integer / 28"
 const blockEnd = 2 ** 32 - 1
 const latest = Number.MAX_SAFE_INTEGER
 
-/** `since` identifies the table's current cycle. Within the span that ends before the block `end`, only rows before (`at`, `position`) remain. */
+/**
+ * `since` identifies the table's cycle. In the span that ends before the block `end`, only rows before (`at`,
+ * `position`) remain.
+ */
 type Place = [table: number, since: number, end: number, at: number, position: number]
 
 export function historyReads(read: RunQuery, rotation: () => TableRotation): HistoryStore {

@@ -79,16 +79,13 @@ import * as sql from './statements.ts'
 import { outcomeCountOf } from './table-rotation.ts'
 import { UnfinishedBatches } from './unfinished-batches.ts'
 
-/**
- * How often the owner looks for id fingerprints (hashes of command ids) to save, in milliseconds. Fingerprints are
- * saved for each completed segment (group of consecutive outcomes) of an outcome table.
- */
+/** How often the owner looks for a completed segment whose fingerprints it can save (see outcomes.ts). */
 const pagesEveryMs = 1_000
-/** How often an idle owner removes the finished batches from home, so that their query results are cached again, in milliseconds. */
+/** How often an idle owner removes the finished batches from home, so that their query results are cached again. */
 const finishedEveryMs = 250
 /**
- * How long an inherited batch waits for a database that this version of the app does not have, in milliseconds. During
- * a deployment, a node that has the database takes over within this time. Otherwise the database has left the app.
+ * How long an inherited batch waits for a database that this version of the app does not have. During a deployment, a
+ * node that has the database takes over within this time. Otherwise the database has left the app.
  */
 const unknownDatabaseMsMax = 60_000
 /**
@@ -212,7 +209,7 @@ export class PostgresHome implements DecidingHome {
     }
   }
 
-  /** Awaits a background task. Ignores the task's error if home has been closed or has failed. */
+  /** Ignores the task's error if home has been closed or has failed. */
   async #runInBackground(work: Promise<void>): Promise<void> {
     try {
       await work
@@ -226,10 +223,7 @@ export class PostgresHome implements DecidingHome {
     return this.#writer.row.batch
   }
 
-  /**
-   * Marks the current connections as possibly dead. Returns a function that closes the connections that are still
-   * waiting for a response and have received no data since this call.
-   */
+  /** See `ConnectionPool.markSuspect`. */
   markConnectionsSuspect(): () => void {
     return this.#participant.doubt()
   }
@@ -327,10 +321,7 @@ export class PostgresHome implements DecidingHome {
     }
   }
 
-  /**
-   * Sends a batch's first request to PostgreSQL, which looks up the batch's command ids. Sends more requests if the
-   * lookups do not fit into one.
-   */
+  /** Sends a batch's first message, which looks up its ids. Sends more messages if the lookups do not fit into one. */
   async #readKnownIds(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
     const { row, counts } = this.#writer
     const pendingParts = [
@@ -523,7 +514,7 @@ export class PostgresHome implements DecidingHome {
       try {
         await withTimeout(this.#leave(successor), this.#statementTimeoutMs)
       } catch (error) {
-        // A failure to close cleanly can be ignored. Every acknowledged write is already in home, and the next start continues from there.
+        // Every acknowledged write is already in home, so a failure to close cleanly can be ignored.
         if (!HeadraceError.is(error)) throw error
       } finally {
         this.#writer.fail(homeClosedError())
@@ -534,7 +525,7 @@ export class PostgresHome implements DecidingHome {
 
   async #leave(successor: string | undefined): Promise<void> {
     await this.#batch?.batch.abort()
-    // The commit that releases home waits for any write that is in progress, because the callers of that write must receive its result.
+    // This commit waits for any write in progress, because the callers of that write must receive its result.
     await this.#commit(async (changes) => {
       if (successor !== undefined) changes.add(sql.setSuccessor(successor))
       crashPoint('leave.before-commit')
@@ -543,10 +534,7 @@ export class PostgresHome implements DecidingHome {
     crashPoint('leave.after-commit')
   }
 
-  /**
-   * Reads committed data. Retries if the server is briefly unavailable, because a caller that requests an outcome
-   * prefers a delay to an error.
-   */
+  /** Retries while the server is briefly unavailable, because a caller that requests an outcome prefers a delay to an error. */
   #read(...parts: PipelineStatement[]): Promise<Rows> {
     return this.#rowsOf(() => this.#participant.query(parts))
   }
@@ -562,10 +550,7 @@ export class PostgresHome implements DecidingHome {
     })
   }
 
-  /**
-   * Replaces each stored command at the given positions with the version that the callback `changed` returns for it,
-   * and parks that version.
-   */
+  /** Replaces each of these stored commands with the result of `changed`, and parks it. */
   #updateCommands(positions: readonly number[], changed: (entry: Entry) => Entry, rowChange: Partial<sql.HomeRow> = {}): Promise<void> {
     return this.#write(async (changes) => {
       if (positions.length === 0) return { result: undefined, ...rowChange }
@@ -596,9 +581,9 @@ export class PostgresHome implements DecidingHome {
     try {
       this.#writer.throwIfFailed()
       const changes = new CommitChanges(this.#writer.counts)
-      // Acquire the advisory lock that contains this owner's epoch first, so that the next owner can find and terminate this
-      // session. If this machine loses power while sending the pipelined statements, the server waits for the rest of them while
-      // rows stay locked.
+      // Acquire the epoch's lock first, so that the next owner can find and terminate this session. If this machine
+      // loses power while sending the pipelined statements, the server waits for the rest of them while rows stay
+      // locked.
       changes.add(holdEpochLock(this.#lock, this.#writer.row.epoch))
       const { result, ...rowChange } = await build(changes)
       branch = await this.#writer.begin(lockTimeoutMs)

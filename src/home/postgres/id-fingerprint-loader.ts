@@ -1,8 +1,7 @@
 /**
- * Loads the fingerprints (short hashes) of the command ids in one segment (a group of consecutive outcomes) of an
- * outcome table. A new owner does this while it is already applying batches. Reads the fingerprints that were saved for
- * the segment (saved-id-fingerprints.ts) if they exist, and the table's index otherwise. Failed reads are retried
- * indefinitely.
+ * Loads the fingerprints of one segment of an outcome table (see outcomes.ts), while the new owner is already applying
+ * batches. Reads the saved fingerprints (saved-id-fingerprints.ts) if they exist, and the table's index otherwise.
+ * Failed reads are retried indefinitely.
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
@@ -19,8 +18,8 @@ import type { ReadLocators, Segment } from './outcomes.ts'
 import { hasPages, cycleName } from './table-rotation.ts'
 
 /**
- * The limits on the number of entries that one query reads from an outcome table's index. The number grows while
- * queries are fast. It starts low because each row that has not been vacuumed yet may cost a disk read.
+ * The number of index entries per query grows while queries are fast. It starts low, because each row that has not been
+ * vacuumed yet may cost a disk read.
  */
 const locatorsMin = 256
 const locatorsMax = 32_768
@@ -28,7 +27,6 @@ const quickMs = 50
 const slowMs = 250
 const retryBaseMs = 50
 const retryMsMax = 5_000
-/** A warning is logged after this many consecutive failed attempts. */
 const attemptsBeforeWarning = 8
 
 export interface LocatorSource {
@@ -45,7 +43,7 @@ interface ReadSource extends Pick<LocatorSource, 'app' | 'identity' | 'lifetime'
   readonly writer: { readonly row: Pick<FencedWriter['row'], 'owner' | 'rotation'>; readonly hasFailed: boolean }
 }
 
-/** Retries `call` until it succeeds, or until home is closed or has failed. `problem` is the warning to log if the failures persist. */
+/** Retries until home is closed or has failed. `problem` is the warning to log if the failures persist. */
 export function retryUntilClosed<T>(
   { app, writer, lifetime }: Pick<ReadSource, 'app' | 'writer' | 'lifetime'>,
   problem: string,
@@ -60,18 +58,12 @@ export function retryUntilClosed<T>(
   return retry(call, { shouldRetry, signal: lifetime.signal, baseMs: retryBaseMs, maxMs: retryMsMax })
 }
 
-/**
- * Returns a function that loads the fingerprints (short hashes) of the command ids in one segment of an outcome table.
- * That function rejects only if home is closed or has failed.
- */
+/** The returned function rejects only if home is closed or has failed. */
 export function locatorReader(source: ReadSource): ReadLocators {
   const { identity, participant, writer, lifetime } = source
   let limit = locatorsMin
 
-  /**
-   * Runs the statement with retries and returns its row. Returns an empty row if the id fingerprints (hashes) that the
-   * statement loads are no longer needed.
-   */
+  /** Retries the statement. Returns an empty row if the fingerprints are no longer wanted. */
   function queryRow(isWanted: () => boolean, statement: () => PipelineStatement): Promise<Row> {
     lifetime.throwIfClosed()
     return retryUntilClosed(
@@ -93,11 +85,7 @@ export function locatorReader(source: ReadSource): ReadLocators {
     )
   }
 
-  /**
-   * Loads the fingerprints (hashes) of the command ids in one segment (section) of an outcome table, from the rows
-   * (pages) in which they were saved. The pages cover the shards of the in-memory index in order. Returns the number of
-   * the first shard that no valid page covers.
-   */
+  /** The saved pages cover the shards of the index in order. Returns the first shard that no valid page covers. */
   async function fromPages(segment: Segment, isWanted: () => boolean, onFingerprint: sql.OnFingerprint): Promise<number> {
     const { rotation } = writer.row
     if (!hasPages(rotation, segment.table, segment.segment)) return 0

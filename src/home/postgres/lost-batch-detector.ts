@@ -12,7 +12,7 @@ import { reportLostBatches } from '../lost-batch-warning.ts'
 import type { LastBatchStore, ClusterState, KnownBatch } from '../cluster-contract.ts'
 import { takeoversOf } from './cluster-statements.ts'
 
-/** Home's last batch number is sampled every `sampleEveryMs` milliseconds. `samplesMax` samples are kept, which covers one hour. */
+/** The samples of home's last batch number cover one hour. */
 const sampleEveryMs = 1_000
 const samplesMax = 3_600
 
@@ -20,7 +20,7 @@ export class LostBatchDetector {
   readonly #names: { readonly app: string; readonly database: string }
   readonly #store: LastBatchStore | undefined
   #known: KnownBatch | null
-  /** Samples of home's last batch number, oldest first. Every batch after a sample's `batch` was committed after the sample's time `at`. */
+  /** Oldest first. Every batch after a sample's `batch` was committed after the sample's time `at`. */
   #samples: { readonly batch: number; readonly at: number }[] = []
   /** The database server that hosted home before the current server. */
   #previousServer: string | null = null
@@ -38,14 +38,13 @@ export class LostBatchDetector {
   }
 
   /**
-   * Starts a check of whether home has lost committed batches. Returns a callback that completes the check when it is
-   * given the cluster state from home. Call this before querying that state, because the response must include every
-   * batch that this node knows of at this point.
+   * Returns a callback that completes the check with the cluster state. Call this before querying that state, because
+   * the response must include every batch that this node knows of at this point.
    */
   beginCheck(): (state: ClusterState) => void {
     const [known, reportCount, requestedAt] = [this.#known, this.#reportCount, Date.now()]
     return (state) => {
-      // Skip this check for lost batches if another response from home has already revealed the loss in the meantime.
+      // Another response from home has already revealed the loss in the meantime.
       if (reportCount !== this.#reportCount) return
       const { server, batch } = state
       const takenOn = takeoversOf(state.ownership)[0]?.server ?? '-'
@@ -53,24 +52,20 @@ export class LostBatchDetector {
       const latest = this.#known
       const isLost = known !== null && found < known.batch
       if (isLost) this.#reportLoss(found, latest ?? known)
-      // If this node has committed a newer batch since it queried home, keep remembering that batch instead of the older one that
-      // home reported. A database failover may have lost the newer batch, and home's next response will show whether it did.
+      // If this node has committed a newer batch since it queried home, keep remembering that batch. A failover may
+      // have lost it, and home's next response will show whether it did.
       if (isLost || latest === null || batch >= latest.batch) this.#setKnown({ server, batch, takenOn })
       this.#addSample(batch, requestedAt)
     }
   }
 
-  /**
-   * Returns the lowest value that home's last batch number has had since this node saw the batch `known`. A failover
-   * can make that number go down.
-   */
+  /** Returns the lowest value of home's last batch number since this node saw `known`. A failover can make it go down. */
   #lowestBatch({ server, batch, ownership }: ClusterState, known: KnownBatch): number {
     const all = takeoversOf(ownership)
     const knownIndex = all.findIndex((each) => each.server === known.takenOn)
     const later = knownIndex >= 0 ? all.slice(0, knownIndex) : all.filter((each) => each.server === server)
-    // Each new owner records home's last batch number when it takes over. Ignore a number that was recorded on a database server
-    // that this node has already seen. That takeover may be older than the last batch that this node knows about, so a low number
-    // proves no loss.
+    // Ignore a takeover on a server that this node has already seen. That takeover may be older than the last batch
+    // that this node knows about, so a low number proves no loss.
     const since = later.filter((each) => each.server !== known.server && each.server !== this.#previousServer)
     return Math.min(batch, ...since.map((each) => each.batch))
   }

@@ -28,13 +28,9 @@ import * as sql from './outcome-statements.ts'
 import type { RunQuery, PostgresOutcomes } from './outcomes.ts'
 import { outcomeCountOf, withTruncated, expiredTable, rotateIfDue, type TableRotation, withSpent } from './table-rotation.ts'
 
-/** The number of dead letters that are read in one query. Their outcomes are copied out of an expired outcome table in one commit. */
+/** This many dead letters are read in one query, and their outcomes are copied in one commit. */
 const deadLettersPerStep = 500
-/**
- * Another session's lock can prevent truncating an expired outcome table. That problem is reported for this many
- * milliseconds after the last attempt to truncate. The report expires because the attempts may pause if the app has a
- * command queue.
- */
+/** How long a blocked truncation is reported after the last attempt. The attempts may pause if the app has a command queue. */
 const blockedMsMax = 10_000
 const truncateMsMax = 120_000
 
@@ -51,15 +47,9 @@ export interface ExpiryDependencies {
 export class OutcomeExpiry {
   readonly #dependencies: ExpiryDependencies
   readonly #oneAtATime = new Semaphore(1)
-  /**
-   * The progress of copying the outcomes of dead letters out of an expired outcome table: that table, and the position
-   * of the last dead letter that was checked.
-   */
+  /** The expired table that is being copied from, and the position of the last dead letter that was checked. */
   #cursor = { table: -1, position: 0 }
-  /**
-   * The number of dead letters' outcomes that were copied from the expired outcome table to the current one. They are
-   * counted twice until the expired table is no longer read.
-   */
+  /** The outcomes that were copied to the current table. They count twice until the expired table is spent. */
   #copied = 0
   #blocked: { readonly table: number; readonly since: number; readonly attemptedAt: number } | null = null
 
@@ -77,9 +67,9 @@ export class OutcomeExpiry {
     }
   }
 
-  /** Runs one cleanup step, and returns the number of outcomes that were deleted. Implements `Home.prune`. */
+  /** Implements `Home.prune`. */
   async step(): Promise<number> {
-    // Read the clock before waiting for the previous cleanup step, because a step may take minutes. The caller has only permitted
+    // Read the clock before waiting for the previous step, which may take minutes. The caller has only permitted
     // deleting outcomes that were expired at the time of the call.
     const { openMs } = this.#dependencies.writer
     await this.#oneAtATime.acquire()
@@ -91,8 +81,7 @@ export class OutcomeExpiry {
     writer.throwIfFailed()
     outcomes.compact()
     await this.#truncateSpent()
-    // Whether to rotate to the next outcome table is computed again under the write lock, because the batch that currently holds
-    // the lock also writes outcomes.
+    // Decide again under the write lock, because the batch that currently holds the lock also writes outcomes.
     const next = (): TableRotation | null => rotateIfDue(writer.row.rotation, writer.openMs, retentionMs)
     if (next() !== null) await write(() => next() ?? writer.row.rotation)
     const table = expiredTable(writer.row.rotation, openMs, retentionMs)
@@ -112,9 +101,8 @@ export class OutcomeExpiry {
   }
 
   /**
-   * Copies the outcomes of dead letters from an expired outcome table to the current one. There may be very many dead
-   * letters, so they are read concurrently with batches. A dead letter that is created in the meantime has its outcome
-   * in a newer table.
+   * There may be very many dead letters, so they are read concurrently with batches. A dead letter that is created in
+   * the meantime has its outcome in a newer table.
    */
   async #copyDeadLetterOutcomes(table: number): Promise<void> {
     const { writer, outcomes, read, write } = this.#dependencies
@@ -139,10 +127,7 @@ export class OutcomeExpiry {
     }
   }
 
-  /**
-   * Returns the outcomes of the given dead letters. An outcome is included only if it is stored in the outcome table
-   * `table`, and no newer outcome table has its id.
-   */
+  /** Includes an outcome only if it is stored in `table`, and no newer table has its id. */
   async #outcomesIn(table: number, deadLetters: readonly Pick<StoredOutcome, 'id' | 'position'>[]): Promise<StoredOutcome[]> {
     const { outcomes, read } = this.#dependencies
     const ids = deadLetters.map(({ id }) => id)
@@ -170,9 +155,8 @@ export class OutcomeExpiry {
   }
 
   /**
-   * Deletes the stored pages of id hashes (fingerprints) that belong to a truncated outcome table. Never throws,
-   * because leftover pages are ignored and are deleted after the table's next rotation. If home is unavailable, the
-   * next commit reports that.
+   * Deletes the saved fingerprints of a truncated table. Never throws, because leftover pages are ignored and are
+   * deleted after the table's next rotation. If home is unavailable, the next commit reports that.
    */
   async #deletePages(table: number): Promise<void> {
     try {
@@ -184,10 +168,7 @@ export class OutcomeExpiry {
     }
   }
 
-  /**
-   * Commits the statements only if home still marks the outcome table as spent (expired and no longer read). Returns
-   * false if another session holds a lock that the statements need.
-   */
+  /** Returns false if another session holds a lock that the statements need. */
   async #commitIfSpent(table: number, statements: readonly PipelineStatement[]): Promise<boolean> {
     const { participant, write, writer } = this.#dependencies
     const connection = await participant.acquireConnection()
@@ -211,8 +192,8 @@ export class OutcomeExpiry {
     if (!HeadraceError.is(failure)) throw failure
     if (lockErrorCodes.has(failure.code)) return false
     if (failure.details?.['sqlState'] !== '22012') throw timeoutAsUnavailable(failure)
-    // The state of the outcome tables in home differs from this owner's in-memory copy. Run an empty commit to find out why. The
-    // commit checks that this node still owns home, and throws a specific error if it does not.
+    // Home's state of the tables differs from this owner's copy. An empty commit throws a specific error if this node
+    // no longer owns home.
     await write(() => writer.row.rotation)
     throw new HeadraceError('engine-unavailable', failure.message, { cause: failure })
   }

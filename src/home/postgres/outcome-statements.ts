@@ -1,6 +1,5 @@
 /**
- * Builds the SQL statements for the outcome tables, and for the stored pages of id fingerprints (short hashes of
- * command ids).
+ * Builds the SQL statements for the outcome tables, and for the pages of saved fingerprints (saved-id-fingerprints.ts).
  *
  * Each outcome table is divided into numbered segments (table-rotation.ts). An outcome row is found by its *locator*, a
  * number that consists of the row's segment number followed by the fingerprint of its id. Two ids may have the same
@@ -18,14 +17,10 @@ import { query, selectByIds, list, listOf, uncachedQuery, write } from './statem
 export const tableName = (table: number): string => `headrace.${outcomeTables[table]}`
 const columns = 'id, status, digest, body, position, at'
 
-/**
- * Combines the number of a segment (a section of an outcome table) and the fingerprint (short hash) of a command id
- * into an index key, called a locator. The result is below 2^53 for up to 8,192 segments, and a table has only a few
- * hundred.
- */
+/** The result is below 2^53 for up to 8,192 segments, and a table has only a few hundred. */
 export const locatorOf = (segment: number, fingerprint: number): number => segment * fingerprintEnd + fingerprint
 
-/** A command id, and an index key (locator) under which the command's outcome may be stored in an outcome table. */
+/** An id, and a locator under which its outcome may be stored. */
 export interface Probe {
   readonly locator: number
   readonly id: string
@@ -35,8 +30,6 @@ export interface Probe {
 const uncached = (part: PipelineStatement): PipelineStatement => ({ ...part, cacheable: false })
 
 /**
- * Builds a query that finds outcomes by command id and by locator, the indexed number that contains the id's hash.
- *
  * Without statistics, for example after a restore, the planner expects thousands of rows per locator. It would then
  * scan the whole table, or JIT-compile the statement first. The ORDER BY, the LIMIT and the CASE make the planner use
  * the index and estimate a low cost. The planner assumes that the CASE is true for half of the rows.
@@ -56,7 +49,7 @@ export const outcomesAt = (table: number, probes: readonly Probe[]): PipelineSta
 export const deleteAt = (table: number, probes: readonly Probe[]): PipelineStatement =>
   uncached(write(`delete from ${tableName(table)} where ctid = any(array(${selectByLocator(table, 'ctid')}))`, ...valuesOf(probes)))
 
-/** Selects outcomes by id from a table of schema version 1, which has no `locator` column (the numeric index key of later versions). */
+/** For a table of schema version 1, which has no locators. */
 export const outcomesById = (table: number, ids: readonly string[]): PipelineStatement => selectByIds(tableName(table), columns, ids)
 
 export const deleteById = (table: number, ids: readonly string[]): PipelineStatement =>
@@ -79,18 +72,14 @@ select * from unnest($1::text[], $2::text[], $3::text[], $4::text[], $5::bigint[
     list(locators),
   )
 
-/**
- * A callback that receives a fingerprint (a 40-bit hash of a command id) as its 8 highest bits and its 32 lowest bits,
- * as `BulkLoad.add` expects.
- */
+/** Receives a fingerprint as its 8 highest and its 32 lowest bits, as `BulkLoad.add` expects. */
 export type OnFingerprint = (high: number, low: number) => void
 
 const viewOf = (bytes: Buffer): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
 
 /**
- * Reads the next page of locators from the database index of an outcome table, without reading the table itself. A
- * locator is the number by which an outcome row is found. The locators are returned as a hex string with 8 bytes each.
- * Also returns the owner of home, as recorded on the same server.
+ * Reads the next locators from the table's index alone, as a hex string with 8 bytes each. Also returns the owner of
+ * home, as recorded on the same server.
  */
 export const locatorsAfter = (table: number, after: number, limit: number): PipelineStatement =>
   uncachedQuery(
@@ -100,11 +89,7 @@ from (select locator from ${tableName(table)} where locator > $1 order by locato
     limit,
   )
 
-/**
- * Decodes the locators that `locatorsAfter` returned. A locator is the number of a segment (section) of an outcome
- * table, followed by the fingerprint (short hash) of a command id. Passes the fingerprints that belong to `segment` to
- * `onFingerprint`. Other locators are skipped, because the last query result may extend into the next segment.
- */
+/** Decodes a result of `locatorsAfter`. Skips the locators of other segments, into which the last result may extend. */
 export function decodeLocators(hex: string, segment: number, onFingerprint: OnFingerprint): void {
   const view = viewOf(Buffer.from(hex, 'hex'))
   for (let at = 0; at < view.byteLength; at += 8)
@@ -112,17 +97,10 @@ export function decodeLocators(hex: string, segment: number, onFingerprint: OnFi
 }
 
 const pages = `headrace.${idPageTable}`
-/**
- * The size of a stored fingerprint (a short hash of a command id), in bytes. A stored page of fingerprints contains
- * them consecutively in big-endian byte order, encoded as base64.
- */
+/** A page contains its fingerprints consecutively in big-endian byte order, encoded as base64. */
 const fingerprintBytes = 5
 
-/**
- * Identifies a stored page of command id hashes (see saved-id-fingerprints.ts) by its outcome table, the segment of that table, and
- * the first shard of the in-memory index that the page covers. Outcome tables are reused in rotation, and the page is
- * valid only during the given `cycle` of its table.
- */
+/** `shard` is the first shard of the index that the page covers. The page is valid only during this `cycle` of its table. */
 export interface PageKey {
   readonly table: number
   readonly segment: number
@@ -133,7 +111,7 @@ export interface PageKey {
 const crcOf = ({ table, segment, shard, cycle }: PageKey, next: number, base64: string): number =>
   crc32(base64, crc32(`${cycle} ${table} ${segment} ${shard} ${next}`))
 
-/** Reads one saved page of fingerprints (short hashes of command ids). Also returns the owner of home, as recorded on the same server. */
+/** Also returns the owner of home, as recorded on the same server. */
 export const pageAt = ({ table, segment, shard }: PageKey): PipelineStatement =>
   uncachedQuery(
     `select owner, next, crc, fingerprints from headrace.headrace_home
@@ -143,11 +121,7 @@ left join ${pages} on outcome_table = $1 and segment = $2 and part = $3 where on
     shard,
   )
 
-/**
- * Decodes a stored page of command id fingerprints (hashes), as selected by `pageAt`. Returns the shard of the
- * fingerprint index at which the next page begins. Returns null if the page is missing, is corrupt, or was written for
- * a different use of its outcome table (these tables are reused in rotation).
- */
+/** Returns the shard at which the next page begins, or null if the page is missing, corrupt, or from another cycle. */
 export function decodePage(key: PageKey, { next, crc, fingerprints }: Row, onFingerprint: OnFingerprint): number | null {
   if (typeof fingerprints !== 'string' || Number(crc) !== crcOf(key, Number(next), fingerprints)) return null
   const view = viewOf(Buffer.from(fingerprints, 'base64'))
@@ -155,10 +129,7 @@ export function decodePage(key: PageKey, { next, crc, fingerprints }: Row, onFin
   return Number(next)
 }
 
-/**
- * The stored pages of command id hashes (fingerprints) are only an optimization, so their statements wait only briefly
- * for another session's lock.
- */
+/** The pages are only an optimization, so their statements wait only briefly for another session's lock. */
 const shortLockTimeout = write('set local lock_timeout = 20')
 
 export function replacePage(key: PageKey, next: number, fingerprints: readonly number[]): PipelineStatement[] {
@@ -178,18 +149,15 @@ export const deletePages = (table: number): PipelineStatement[] => [
   write(`delete from ${pages} where outcome_table = $1`, table),
 ]
 
-/**
- * Locks the outcome table at the start of a batch. A conflicting lock is then detected before the handlers run, so no
- * command is blamed for it.
- */
+/** At the start of a batch, this detects a conflicting lock before the handlers run, so that no command is blamed for it. */
 export const lockTableForWrite = (table: number): PipelineStatement => write(`lock table ${tableName(table)} in row exclusive mode`)
 
-/** Locks an outcome table exclusively, without waiting. A queued lock request would make the workers of `pg_dump --jobs` fail. */
+/** A queued lock request would make the workers of `pg_dump --jobs` fail. */
 export const lockTableNoWait = (table: number): PipelineStatement => write(`lock table ${tableName(table)} nowait`)
 
 export const truncate = (table: number): PipelineStatement => write(`truncate ${tableName(table)}`)
 
-/** Fails with a division by zero unless home marks the table as spent (expired and no longer read). */
+/** Fails with a division by zero unless home marks the table as spent. */
 export const mustBeSpent = (table: number): PipelineStatement =>
   query(`select 1 / count(*) from headrace.headrace_home where turns::jsonb -> 'spent' @> to_jsonb($1::int)`, table)
 

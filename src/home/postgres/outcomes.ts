@@ -1,10 +1,10 @@
 /**
  * Looks up and writes the outcomes of a home in PostgreSQL.
  *
- * Each outcome table is divided into *segments* of consecutive outcomes. An in-memory index of fingerprints (short
- * hashes of ids) shows which segment may contain an id, so a new id needs no query. That index
- * (`../fingerprint-index.ts`) calls a segment a *place*. A new owner loads the fingerprints in the background
- * (id-fingerprint-loader.ts). Until an existing segment is loaded, every lookup also queries that segment.
+ * Each outcome table is divided into *segments* of consecutive outcomes. An in-memory index of fingerprints shows which
+ * segment may contain an id, so a new id needs no query. That index (`../fingerprint-index.ts`) calls a segment a
+ * *place*. A new owner loads the fingerprints in the background (id-fingerprint-loader.ts). Until an existing segment
+ * is loaded, every lookup also queries that segment.
  *
  * The index must contain every id that this owner may have committed. An id is therefore added before its commit is
  * sent. Ids that a later owner writes do not matter, because home then refuses this owner's commits.
@@ -18,30 +18,23 @@ import { createFingerprinter, FingerprintIndex } from '../fingerprint-index.ts'
 import * as sql from './outcome-statements.ts'
 import { tablesInUse, lastSegment, needsPages, type TableRotation, withOutcomes } from './table-rotation.ts'
 
-/** The maximum number of index lookups in one message to the server. With a cold cache, each lookup needs its own disk read. */
+/** The limit for one message to the server. With a cold cache, each lookup needs its own disk read. */
 const probesMax = 2_048
 
-/**
- * The number of passes in which a new owner loads the fingerprints (short hashes) of the stored command ids into its
- * in-memory index. Until a segment (section) of an outcome table is loaded, every id lookup must query that segment.
- * Each pass rebuilds the whole index.
- */
+/** Until a segment is loaded, every lookup must query it. But each pass of the load rebuilds the whole index. */
 const loadPasses = 2
 
 /** Sends the statements to the server in one message, and returns the rows of each statement. */
 export type RunQuery = (parts: readonly PipelineStatement[]) => Promise<readonly (readonly Row[])[]>
 
-/** An outcome with the table and the index key (locator) under which it is stored. Tables of schema version 1 have no locators. */
+/** An outcome with its table and locator. Tables of schema version 1 have no locators. */
 export interface Hit {
   readonly outcome: StoredOutcome
   readonly table: number
   readonly locator: number
 }
 
-/**
- * Passes the stored fingerprint (short hash) of each command id in one segment of an outcome table to `onFingerprint`.
- * Stops early if `isWanted` returns false.
- */
+/** Passes each stored fingerprint of a segment to `onFingerprint`. Stops early if `isWanted` returns false. */
 export type ReadLocators = (segment: Segment, isWanted: () => boolean, onFingerprint: sql.OnFingerprint) => Promise<void>
 
 export interface Segment {
@@ -53,17 +46,10 @@ export class PostgresOutcomes {
   readonly #fingerprintOf: (id: string) => number
   readonly #index = new FingerprintIndex()
   readonly #idsFound: number
-  /**
-   * The segments (numbered parts of the outcome tables) that contain outcomes, oldest first. The in-memory index of
-   * command ids numbers these segments consecutively. The first one has the number `#dropped`, which counts the
-   * segments that have been dropped.
-   */
+  /** The segments that contain outcomes, oldest first. Their places are consecutive, and begin at `#dropped`. */
   readonly #segments: Segment[]
   #dropped = 0
-  /**
-   * A range of segments (parts of the outcome tables), from segment number `#unreadFrom` up to `#unreadUntil`. These
-   * segments have not been loaded into the in-memory index of command ids yet, so the index may lack their ids.
-   */
+  /** The places from `#unreadFrom` up to `#unreadUntil` have not been loaded yet, so the index may lack their ids. */
   #unreadFrom = 0
   readonly #unreadUntil: number
   /** The tables of schema version 1 that still contain outcomes. Every lookup queries these tables. */
@@ -81,15 +67,12 @@ export class PostgresOutcomes {
     this.#version1Tables = found.flatMap(({ table }) => (table < firstLocatedTable ? [table] : []))
   }
 
-  /**
-   * Loads the hashes of the command ids whose outcomes existed when home was opened. `yieldToLoop` is called between
-   * steps so that other work can run.
-   */
+  /** Loads the fingerprints of the outcomes that existed when home was opened. Calls `yieldToLoop` between steps. */
   async load(read: ReadLocators, yieldToLoop: () => Promise<void>): Promise<void> {
     const perPass = Math.ceil(this.#unreadUntil / loadPasses)
     while (this.#unreadFrom < this.#unreadUntil) {
       const until = Math.min(this.#unreadFrom + perPass, this.#unreadUntil)
-      // Ids are loaded into the in-memory index in groups that differ in size, so reserve space for twice the average number of ids.
+      // Segments differ in size, so reserve space for twice the average number of ids.
       const load = this.#index.load(((this.#idsFound * perPass) / this.#unreadUntil) * 2, perPass)
       for (let place = this.#unreadFrom; place < until; place++) {
         const isWanted = (): boolean => place >= this.#dropped
@@ -100,34 +83,23 @@ export class PostgresOutcomes {
     }
   }
 
-  /**
-   * The hashes of command ids are saved for the next owner, one segment (part) of an outcome table at a time. Returns
-   * the oldest segment whose hashes still need to be saved, according to the tables' state in `rotation`. Returns null
-   * if there is no such segment, or if the hashes of the existing outcomes are not fully loaded yet.
-   */
+  /** Returns the oldest segment whose fingerprints still need to be saved. Null if there is none, or the load is incomplete. */
   nextWithoutPages(rotation: TableRotation): Segment | null {
     if (this.#unreadFrom < this.#unreadUntil) return null
     return this.#segments.find(({ table, segment }) => needsPages(rotation, table, segment)) ?? null
   }
 
-  /** Returns true if this segment (a part of an outcome table) is still in use, and false if its table has expired. */
+  /** Returns false if the segment's table has expired. */
   has(segment: Segment): boolean {
     return this.#segments.includes(segment)
   }
 
-  /**
-   * Appends the fingerprints (short hashes) of the command ids in one segment (part) of an outcome table to `list`.
-   * Each call scans only a few shards of the in-memory fingerprint index (see `FingerprintIndex.list`). The segment
-   * must still be in use.
-   */
+  /** See `FingerprintIndex.list`. The segment must still be in use. */
   list(segment: Segment, from: number, list: number[]): number {
     return this.#index.list(this.#dropped + this.#segments.indexOf(segment), from, list)
   }
 
-  /**
-   * Returns every stored outcome of the given ids, oldest first. Does not call `runQuery` if the in-memory index shows
-   * that all ids are new.
-   */
+  /** Returns every stored outcome of the ids, oldest first. Does not call `runQuery` if the index shows that all ids are new. */
   async findHits(ids: readonly string[], runQuery: RunQuery): Promise<Hit[]> {
     const drops = this.#drops
     const hits: Hit[] = []
@@ -136,8 +108,7 @@ export class PostgresOutcomes {
       for (const [at, { table }] of message.entries())
         for (const row of results[at] ?? []) hits.push({ outcome: sql.outcomeIn(row), table, locator: Number(row['locator']) })
     }
-    // Repeat the lookup if an outcome table expired in the meantime. A dead letter's outcome may have moved from that table to a
-    // table that was not queried.
+    // A table has expired meanwhile, so a dead letter's outcome may have moved to a table that was not queried.
     if (drops !== this.#drops) return this.findHits(ids, runQuery)
     const age = (table: number): number => this.#segments.findIndex((each) => each.table === table)
     return hits.length < 2 ? hits : [...byTable(hits)].sort(([a], [b]) => age(a) - age(b)).flatMap(([, each]) => each)
@@ -147,7 +118,7 @@ export class PostgresOutcomes {
     return outcomesOf(await this.findHits(ids, runQuery))
   }
 
-  /** Returns the statement that inserts the outcomes, and the resulting state of the outcome tables, which are written in rotation. */
+  /** Returns the statement that inserts the outcomes, and the resulting rotation. */
   insert(
     before: TableRotation,
     outcomes: readonly StoredOutcome[],
@@ -161,14 +132,13 @@ export class PostgresOutcomes {
     const place = this.#dropped + this.#segments.length - 1
     const locators = outcomes.map(({ id }) => {
       const fingerprint = this.#fingerprintOf(id)
-      // The id's fingerprint (a short hash) is already in the in-memory index if a failed commit is being retried.
+      // The fingerprint is already in the index if a failed commit is being retried.
       if (!this.#index.find(fingerprint).includes(place)) this.#index.add(fingerprint, place)
       return sql.locatorOf(segment, fingerprint)
     })
     return { parts: [sql.insertOutcomes(table, outcomes, locators)], rotation }
   }
 
-  /** Returns the statements that delete the given outcomes. */
   deleteStatements(hits: readonly Hit[]): PipelineStatement[] {
     return [...byTable(hits)].map(([table, each]) => {
       const probes = each.map(({ outcome: { id }, locator }) => ({ id, locator }))
@@ -181,7 +151,7 @@ export class PostgresOutcomes {
     })
   }
 
-  /** Stops searching the oldest outcome table for command ids, after that table has expired. */
+  /** Stops searching the oldest table, after it has expired. */
   drop(table: number): void {
     this.#drops += 1
     this.#version1Tables = this.#version1Tables.filter((each) => each !== table)
@@ -189,16 +159,11 @@ export class PostgresOutcomes {
     this.#index.dropBelow(this.#dropped)
   }
 
-  /** Frees some of the memory that the fingerprints (short hashes) of expired command ids use. */
   compact(): void {
     this.#index.compact()
   }
 
-  /**
-   * Yields the statements that look up the outcomes of the ids, in groups that are each sent to the server as one
-   * pipelined message. The groups are built lazily, because the in-memory index of id hashes may still be loading. The
-   * more of that index is loaded, the fewer lookups the remaining ids need.
-   */
+  /** Yields the lookups of each message lazily. The index may still be loading, which reduces the lookups for the later ids. */
   *#messages(ids: readonly string[]): Generator<{ readonly table: number; readonly part: PipelineStatement }[]> {
     let message = ids.length === 0 ? [] : this.#version1Tables.map((table) => ({ table, part: sql.outcomesById(table, ids) }))
     for (let next = 0; next < ids.length; message = []) {

@@ -1,7 +1,6 @@
 /**
- * Saves the fingerprints (short hashes) of command ids in *pages* (rows of `headrace_id_page`), so that the next owner
- * can load them in seconds. They are saved for each completed *segment*, a group of consecutive outcomes in an outcome
- * table.
+ * Saves the fingerprints of command ids in *pages* (rows of `headrace_id_page`), so that the next owner can load them
+ * in seconds. They are saved for each completed *segment*, a group of consecutive outcomes in an outcome table.
  *
  * Without pages, the next owner reads the segment's database index (id-fingerprint-loader.ts). That index is eight
  * times as large and is stored on disk in random order. It is also not cached, because batches touch only the newest
@@ -24,10 +23,7 @@ import type { PostgresOutcomes, Segment } from './outcomes.ts'
 import { type LocatorSource, retryUntilClosed } from './id-fingerprint-loader.ts'
 import { needsPages, cycleName, withPages } from './table-rotation.ts'
 
-/**
- * Id fingerprints are saved in pages (database rows) that consist of whole shards of the fingerprint index. A page is
- * complete once it has at least this many fingerprints. Committing a page of this size takes about as long as a batch.
- */
+/** A page consists of whole shards, and is complete with this many fingerprints. Its commit takes about as long as a batch. */
 const pageIdsMin = 32_768
 const pagePauseMs = 10
 
@@ -36,10 +32,7 @@ export interface PageDependencies extends Omit<LocatorSource, 'participant'> {
   readonly write: WriteRotation
 }
 
-/**
- * Saves the id fingerprints (short hashes) of each completed segment of an outcome table in rows of `headrace_id_page`,
- * until no such segment is left. Rejects only if home is closed or has failed.
- */
+/** Saves all completed segments. Rejects only if home is closed or has failed. */
 export async function writePages(dependencies: PageDependencies): Promise<void> {
   const next = (): Segment | null => dependencies.outcomes.nextWithoutPages(dependencies.writer.row.rotation)
   for (let segment = next(); segment !== null; segment = next()) await writeChain(dependencies, segment)
@@ -48,8 +41,7 @@ export async function writePages(dependencies: PageDependencies): Promise<void> 
 async function writeChain(dependencies: PageDependencies, segment: Segment): Promise<void> {
   const { identity, outcomes, writer, lifetime, write } = dependencies
   const cycle = cycleName(identity, writer.row.rotation, segment.table)
-  // The table that holds these outcomes may expire at any time. So before each step, check that the hashes (fingerprints) of
-  // their command ids still need to be saved.
+  // The segment's table may expire at any time, so check before each step.
   const isWanted = (): boolean => outcomes.has(segment) && needsPages(writer.row.rotation, segment.table, segment.segment)
   for (let next = 0; next < shardCount; await pause(pagePauseMs, lifetime.signal)) {
     const shard = next

@@ -28,7 +28,7 @@ export interface SealedHome {
   readonly schema: string
   readonly identity: string
   readonly rotation: TableRotation
-  /** The reading of the homes' clock at the time of the seal, in milliseconds. */
+  /** The reading of the homes' clock at the time of the seal. */
   readonly sealedAtMs: number
 }
 

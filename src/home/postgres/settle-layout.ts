@@ -8,9 +8,9 @@ import type { DeclaredLayout } from '../partition-layout.ts'
 import { retryWhileUnavailable } from '../servers/recovery.ts'
 import { checkConnections, checkRoot, completeLayout, createLayout, type Root, type RootOptions, readRoot } from './partition-layout.ts'
 
-/** How long a start waits for the remaining shards once one shard has responded, in milliseconds. */
+/** How long a start waits for the remaining shards once one shard has responded. */
 const shardWaitMs = 2_000
-/** Each round ends early if a database has changed since it was read. This many rounds allow for several nodes that start together. */
+/** A round ends early if a database has changed since it was read. This many allow for several nodes that start together. */
 const roundsMax = 20
 
 /**

@@ -26,15 +26,11 @@ import { initialRotation, parseRotation } from './table-rotation.ts'
 
 /** One connection is for the batch, and the others are for lookups. The pool adds two, which remain for other work. */
 const connectionsMax = 4
-/** The maximum time for which a node that is paused in the middle of a takeover can block the other nodes, in milliseconds. */
+/** How long a node that is paused in the middle of a takeover can block the other nodes. */
 const idleMsMax = 1_000
-/**
- * The maximum time to wait for the lock on home's row, in milliseconds. A competing takeover finishes within this time,
- * so a session that holds the lock for longer is not taking over.
- */
+/** A competing takeover finishes within this time, so a session that locks home's row for longer is not taking over. */
 const lockTimeoutMs = 1_500
 
-/** Describes the node that is taking over home. */
 export interface Takeover {
   readonly node: string
   /** The new owner's name. It is different each time that home is opened. */
@@ -63,8 +59,7 @@ export async function openPostgresHome(options: HomeOptions, handle: Participant
     let interrupted = false
     const checkAndRecord: Takeover['check'] = (row, heartbeat) => {
       check(row, heartbeat)
-      // If home's row already names this owner, an earlier takeover attempt committed but its response was lost. Keep that
-      // attempt's value of `interrupted` (whether the previous owner ended without closing home).
+      // If home's row already names this owner, an earlier attempt committed but its response was lost. Keep its `interrupted`.
       if (row?.['owner'] !== owner) interrupted = row !== undefined && row['closed'] !== true
     }
     const attemptTakeover = (): Promise<TakeoverResult> =>
@@ -208,8 +203,7 @@ async function takeOver(
     const sealed = await readSealedHomes(participant, options.partition?.sealedSchemas ?? [], (parts) => branch.query(parts))
     const lastAttempted =
       homeRow.tried === null ? [] : sql.entriesIn((await branch.query([sql.commandsAt([homeRow.tried])]))[0]?.rows ?? [])
-    // The claim is a row that records which home this database belongs to. It prevents a SQLite home from using this database.
-    // Inserting the claim fails if a SQLite home already uses the database.
+    // The claim prevents a SQLite home from using this database. Inserting it fails if a SQLite home already does.
     const claim = decisionPart({ gid: claimGidOf(app), verdict: 'abort', participants: [deploymentOf(identity)], decidedAt: Date.now() })
     const secret = randomBytes(32).toString('base64url')
     crashPoint('take.before-commit')
@@ -233,8 +227,7 @@ async function takeOver(
   } catch (error) {
     await branch.abort()
     if (!HeadraceError.is(error) || error.code !== 'gid-taken') throw error
-    // The claim (the row that records which home the database belongs to) already exists. Either another node has just created
-    // home, or the database belongs to a home in a SQLite file.
+    // The claim already exists. Either another node has just created home, or the database belongs to a home in a file.
     const [created] = await participant.query([sql.selectHomeForUpdate()])
     if (created?.rows.length === 1) throw new HeadraceError('home-taken')
     throw new HeadraceError(

@@ -26,10 +26,7 @@ const part = (rows: boolean, text: string, values: readonly Value[]): PipelineSt
 })
 export const query = (text: string, ...values: readonly Value[]): PipelineStatement => part(true, text, values)
 export const write = (text: string, ...values: readonly Value[]): PipelineStatement => part(false, text, values)
-/**
- * Builds a query that is planned on every execution. A plan that was cached while the table was small would scan the
- * whole table after it has grown.
- */
+/** Is planned on every execution. A plan that was cached while the table was small would scan it after it has grown. */
 export const uncachedQuery = (text: string, ...values: readonly Value[]): PipelineStatement => ({
   ...query(text, ...values),
   cacheable: false,
@@ -75,7 +72,7 @@ export function advanceHome({ owner, epoch, batch }: HomeRow, { position, openMs
   )
 }
 
-/** Makes the server terminate this transaction if the client is idle for `ms` milliseconds. */
+/** Makes the server terminate this transaction if the client is idle for `ms`. */
 export const endIfIdle = (ms: number): PipelineStatement => write(`set local idle_in_transaction_session_timeout = ${ms}`)
 
 /** Reads the committed state of home's row, without waiting for a session that has locked the row. */
@@ -211,10 +208,7 @@ export const parkedOf = ({ keys, keyLimit, limit, bytesMax }: ParkedPage): Pipel
 
 export const oldestCommand = (): PipelineStatement => uncachedQuery('select entry from headrace.headrace_command order by position limit 1')
 
-/**
- * Counts home's commands, blocked keys, dead letters, events and follow-ups, reading each table once. The column names match the
- * properties of `Counts`.
- */
+/** Reads each table once. The column names match the properties of `Counts`. */
 export const counts = (): PipelineStatement =>
   uncachedQuery(`select * from
   (select count(*) as "waiting", coalesce(sum(units), 0)::bigint as "waitingBytes", count(*) filter (where parked) as "parked"
@@ -253,10 +247,7 @@ export const deleteCommands = (positions: readonly number[]): PipelineStatement 
 
 export const keyText = (key: string): string => JSON.stringify(key)
 
-/**
- * Blocks keys, or updates their retry time. Returns `added` for each key, which is true if the key was not blocked
- * before. This works because only an updated row has a non-zero `xmax`.
- */
+/** Blocks keys, or updates their retry time. `added` is true for a new key, because only an updated row has an `xmax`. */
 export const blockKeys = (blocked: readonly { readonly key: string; readonly retryAt: number | null }[]): PipelineStatement =>
   query(
     `insert into headrace.headrace_blocked_key select * from unnest($1::text[], $2::bigint[])
@@ -290,10 +281,7 @@ export const freeEmptyKeys = (keys: readonly string[], leaving: readonly number[
     list(leaving),
   )
 
-/**
- * Lists the blocked keys with their numbers of parked commands. Uses a union that reads each table once, because a join
- * might be planned as a nested loop over both tables.
- */
+/** Uses a union that reads each table once, because a join might be planned as a nested loop over both tables. */
 export const blockedKeys = (): PipelineStatement =>
   uncachedQuery(`select key, max(retry_at) as retry_at, sum(parked) as parked from (
   select key, retry_at, 0 as parked from headrace.headrace_blocked_key
@@ -342,10 +330,7 @@ export const deadLetterAt = (position: number): PipelineStatement =>
 export const deadLettersAt = (positions: readonly number[]): PipelineStatement =>
   uncachedQuery('select letter from headrace.headrace_dead_letter where position = any($1::bigint[]) order by position', list(positions))
 
-/**
- * For each of the given keys, selects one dead letter that still blocks the key after the dead letters at the positions
- * `leaving` are removed.
- */
+/** For each key, selects one dead letter that still blocks it after those at the positions `leaving` are removed. */
 export const blockingDeadLetters = (keys: readonly string[], leaving: readonly number[]): PipelineStatement =>
   uncachedQuery(
     `select position, key from unnest($1::text[]) as given (wanted) cross join lateral (
@@ -395,7 +380,7 @@ export function eventsIn(rows: readonly Row[]): QueuedEvent[] {
 export const eventsAt = (numbers: readonly number[]): PipelineStatement =>
   uncachedQuery(`select n, ${isDeadEventSql('event')} as dead from headrace.headrace_event where n = any($1::bigint[])`, list(numbers))
 
-/** Returns the events whose requested state (dead or waiting) differs from their stored state. `rows` is the result of `eventsAt`. */
+/** Returns the events whose requested state differs from their stored state. `rows` is the result of `eventsAt`. */
 export function eventsToMark(events: readonly QueuedEvent[], rows: readonly Row[]): QueuedEvent[] {
   const isDead = new Map(rows.map(({ n, dead }) => [Number(n), dead]))
   return events.filter(({ n, refusal }) => isDead.get(n) === (refusal === undefined))
@@ -408,10 +393,7 @@ export const reinsertEvents = (events: readonly QueuedEvent[]): PipelineStatemen
     listOf(events, (event) => JSON.stringify(toStoredEvent(event))),
   )
 
-/**
- * Selects dead events without their bodies, which may be large. Cutting the JSON at `,"headers":` is safe, because
- * every quote inside a JSON string is escaped.
- */
+/** Omits the bodies, which may be large. Cutting at `,"headers":` is safe, because every quote in a JSON string is escaped. */
 export const deadEvents = (after: number, limit: number): PipelineStatement =>
   uncachedQuery(
     `select n, split_part(event, ',"headers":', 1) || '}' as head from headrace.headrace_event

@@ -15,9 +15,8 @@
 import { firstLocatedTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 
 /**
- * A segment (a group of consecutive outcomes in an outcome table) is complete when it has `segmentOutcomesMin` outcomes
- * or the fraction `segmentShare` of all outcomes, whichever is more. This keeps the number of segments small. Until a
- * new owner has indexed a segment's ids in memory, every id lookup must query that segment.
+ * A segment is complete with `segmentOutcomesMin` outcomes or `segmentShare` of all outcomes, whichever is more. This
+ * keeps the segments few, because a new owner queries each one for every lookup until it has loaded that segment.
  */
 const segmentOutcomesMin = 2 ** 20
 const segmentShare = 1 / 32
@@ -29,23 +28,16 @@ interface TableState {
   /** `since` and `until` are the times at which the table's first and last outcomes were decided. */
   readonly since: number
   readonly until: number
-  /**
-   * The number of segments (groups of consecutive outcomes) in the outcome table. `inLast` is the number of outcomes in
-   * the last segment. A table of schema version 1 has no segments.
-   */
+  /** The number of segments. `inLast` counts the outcomes of the last one. A table of schema version 1 has no segments. */
   readonly segments: number
   readonly inLast: number
-  /**
-   * The number of this table's segments (groups of consecutive outcomes), counted from the first, whose id fingerprints
-   * have been saved for the next owner to load (see saved-id-fingerprints.ts).
-   */
+  /** The number of segments, counted from the first, whose fingerprints have been saved (saved-id-fingerprints.ts). */
   readonly paged: number
 }
 
 export interface TableRotation {
   readonly current: number
   readonly tables: readonly TableState[]
-  /** The tables whose outcomes have expired and are no longer read, but that have not been truncated yet. */
   readonly spent: readonly number[]
 }
 
@@ -53,7 +45,7 @@ const empty: TableState = { count: 0, since: 0, until: 0, segments: 0, inLast: 0
 
 export const initialRotation: TableRotation = { current: firstLocatedTable, tables: outcomeTables.map(() => empty), spent: [] }
 
-/** Serializes the state of the rotating outcome tables for storage in home. The format is compact because every commit writes it. */
+/** The format is compact, because every commit writes it. */
 export function serializeRotation({ current, tables, spent }: TableRotation): string {
   const listed = tables.map(({ count, since, until, segments, inLast, paged }) =>
     count === 0 ? [] : [count, since, until, segments, inLast, paged],
@@ -61,10 +53,7 @@ export function serializeRotation({ current, tables, spent }: TableRotation): st
   return JSON.stringify({ current, spent, listed })
 }
 
-/**
- * Parses the stored state of the outcome tables, which are written in rotation. Also accepts the format of schema
- * version 1, which has three tables.
- */
+/** Also accepts the format of schema version 1, which has three tables. */
 export function parseRotation(text: string): TableRotation {
   const stored = JSON.parse(text) as (Omit<TableRotation, 'tables'> & { listed: number[][] }) | { tables: Partial<TableState>[] }
   if ('tables' in stored) return { ...initialRotation, tables: outcomeTables.map((_, table) => ({ ...empty, ...stored.tables[table] })) }
@@ -79,10 +68,7 @@ export function parseRotation(text: string): TableRotation {
   return { current: stored.current, spent: stored.spent, tables }
 }
 
-/**
- * Returns the state of the rotating outcome tables after `added` outcomes are written to the current table. All of
- * these outcomes go into the table's last segment (group of consecutively written outcomes), which may be new.
- */
+/** All `added` outcomes go into the last segment of the current table, which may be a new segment. */
 export function withOutcomes(rotation: TableRotation, added: number, openMs: number): TableRotation {
   if (added === 0) return rotation
   const { count, since, segments, inLast, paged } = rotation.tables[rotation.current] as TableState
@@ -103,10 +89,7 @@ export const lastSegment = ({ current, tables }: TableRotation): number => (tabl
 export const hasPages = ({ tables }: TableRotation, table: number, segment: number): boolean =>
   segment < (tables[table] as TableState).paged
 
-/**
- * Returns true if this segment (a part of an outcome table) is no longer written to, and is next in line to have the
- * hashes of its command ids saved.
- */
+/** Returns true if the segment is no longer written to, and is next in line to have its fingerprints saved. */
 export function needsPages({ current, tables }: TableRotation, table: number, segment: number): boolean {
   const { segments, paged } = tables[table] as TableState
   return segment === paged && segment < segments - (table === current ? 1 : 0)
@@ -116,10 +99,7 @@ export function withPages(rotation: TableRotation, table: number, segment: numbe
   return { ...rotation, tables: rotation.tables.with(table, { ...(rotation.tables[table] as TableState), paged: segment + 1 }) }
 }
 
-/**
- * Returns a name for the outcome table's current cycle of being filled and truncated. No other cycle of this table, in
- * this home or any other home, has the same name.
- */
+/** Names the table's current cycle from empty to truncated. No other cycle of this table, in any home, has the same name. */
 export const cycleName = (identity: string, { tables }: TableRotation, table: number): string =>
   `${identity} ${(tables[table] as TableState).since}`
 
@@ -132,10 +112,7 @@ export function tablesInUse({ current, tables }: TableRotation): (TableState & {
   return [...all.slice(0, firstLocatedTable).sort((a, b) => a.until - b.until), ...rotating].filter(({ count }) => count > 0)
 }
 
-/**
- * Returns the oldest outcome table if all of its outcomes have expired, and null otherwise. The table that is currently
- * written is never returned, because writes must first move on to the next table.
- */
+/** Returns the oldest table if all of its outcomes have expired, but never the current one: writes must move on first. */
 export function expiredTable(rotation: TableRotation, openMs: number, retentionMs: number): number | null {
   const [oldest] = tablesInUse(rotation)
   return oldest !== undefined && oldest.table !== rotation.current && oldest.until <= openMs - retentionMs ? oldest.table : null
@@ -149,10 +126,7 @@ export function withTruncated(rotation: TableRotation, table: number): TableRota
   return { ...rotation, spent: rotation.spent.filter((each) => each !== table) }
 }
 
-/**
- * Returns the rotation state after switching writes to the next outcome table. Returns null if the current table has
- * not been in use long enough, or if the next table is not empty yet.
- */
+/** Returns null if the current table has not been in use long enough, or if the next table is not empty yet. */
 export function rotateIfDue(rotation: TableRotation, openMs: number, retentionMs: number): TableRotation | null {
   const { current, tables, spent } = rotation
   const { count, since } = tables[current] as TableState

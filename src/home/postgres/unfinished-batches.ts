@@ -17,7 +17,6 @@ import type { CommitChanges } from './commit-changes.ts'
 import { boundedKeys, insertInvalidations, saveUnfinishedBatches, type UnfinishedBatch } from './statements.ts'
 
 export class UnfinishedBatches {
-  /** The batches that home has recorded. */
   #recorded: readonly UnfinishedBatch[]
   readonly #taggingKeys: readonly string[]
   /** The gids of the recorded batches that are visible in every database. */
@@ -60,10 +59,7 @@ export class UnfinishedBatches {
     for (const { ended } of this.#inherited.values()) ended.resolve(false)
   }
 
-  /**
-   * Adds the invalidations and the changes to the recorded batches to the commit with this number. Returns a function
-   * to call after that commit has succeeded.
-   */
+  /** Adds the invalidations and the changes to the record. Returns a function to call after the commit has succeeded. */
   addToCommit(changes: CommitChanges, number: number, record?: BatchRecord, decision?: Decision): () => void {
     const removed = this.#recorded.filter(({ gid }) => this.#finished.has(gid))
     const keys = removed.length === 0 ? (record?.stale ?? []) : unionOf([record?.stale ?? [], ...removed.map(({ stale }) => stale)])

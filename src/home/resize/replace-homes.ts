@@ -25,7 +25,7 @@ import { deploymentOf } from '../servers/recovery.ts'
 import type { ResizeTarget } from './contract.ts'
 import { type MovedCounts, type NewHome, type OldHome, RowCopier, refusal } from './row-copier.ts'
 
-/** The timeout for a statement on one page of rows, and for the wait for a home's row, in milliseconds. */
+/** The timeout for a statement on one page of rows, and for the wait for a home's row. */
 const statementTimeoutMs = 60_000
 const lockTimeoutMs = 2_000
 

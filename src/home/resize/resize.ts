@@ -34,14 +34,14 @@ import { type MovedCounts, refusal } from './row-copier.ts'
 import { whileHeld } from './hold.ts'
 import { allowsPartitions, countWaitingEvents, type Resize, replaceHomes, schemasOf } from './replace-homes.ts'
 
-/** A node counts as running for this long after its last heartbeat, in milliseconds. */
+/** A node counts as running for this long after its last heartbeat. */
 const silentMsMax = 2_000
 /**
- * The time between the start of the hold and the seal, in milliseconds. Owners see the hold within that time. An owner
- * that does not see it has stopped trusting its cache by then (`ownershipCertainMs` in `cluster/cache-freshness.ts`).
+ * The time between the start of the hold and the seal. Owners see the hold within that time. An owner that does not see
+ * it has stopped trusting its cache by then (`ownershipCertainMs` in `cluster/cache-freshness.ts`).
  */
 const noticeMs = 600
-/** How long callers are held while events wait or a home is locked, in milliseconds. */
+/** How long callers are held while events wait or a home is locked. */
 const drainMsMax = 5_000
 const pollMs = 50
 
@@ -96,7 +96,7 @@ async function checkUnpartitioned(root: PostgresParticipant): Promise<void> {
     )
 }
 
-/** Carries out a plan. Throws 'resize-refused' if nothing has changed. After another error, the layout shows whether the change has happened. */
+/** Throws 'resize-refused' if nothing has changed. After another error, the layout shows whether the change has happened. */
 export function resize(handle: ParticipantHandle, plan: Resize): Promise<MovedCounts> {
   return withRoot(handle, plan.app, async (root) => {
     await migrateHomes(root, plan.after, false)

@@ -1,7 +1,6 @@
 /**
  * The two kinds of rows that server-loss-detector.ts uses to compare home with another database server of the app. Like
- * the rows that claim a database for an app, both are stored in the table of decisions, under names that are not
- * transaction ids (gids).
+ * claims, both are stored in the table of decisions, under names that are not gids.
  *
  *   note        in home, committed with the batch: "batch 81 wrote to this server under this gid"
  *   watermark   on the server: "every batch up to 81 is on this server, or was reported as lost"
@@ -9,14 +8,13 @@
 import type { Decision, DecisionLog } from '../../databases/participant-contract.ts'
 import { nameTag } from '../../std/hash.ts'
 
-/** The maximum number of rows that one query reads. */
 export const pageMax = 10_000
 
 export interface NotedBatch {
   readonly batch: number
   /** The commit time of the batch, in milliseconds since 1970. */
   readonly at: number
-  /** The id of the batch's transaction. The batch's commit marker on the server has the same id. */
+  /** The batch's commit marker on the server has the same id. */
   readonly gid: string
   /** The epoch of the owner that committed the batch. */
   readonly epoch: number
@@ -41,8 +39,7 @@ export class BatchNotes {
 
   rowOf(noted: NotedBatch): Decision {
     const { batch, at, gid, epoch, others = [] } = noted
-    // This row records a batch, but is stored in the table of decisions, whose rows are listed in the order of `decidedAt`. Put
-    // the batch number into that field instead of a time, because the wall clock can go backwards.
+    // Decisions are listed in the order of `decidedAt`. It gets the batch number, because the wall clock can go backwards.
     return {
       gid: this.nameOf(noted),
       verdict: 'abort',
@@ -51,10 +48,7 @@ export class BatchNotes {
     }
   }
 
-  /**
-   * Reads up to `pageMax` rows of this object's kind, starting with the lowest batch number. These are either the notes
-   * in home, which record each batch that wrote to this database server, or the watermarks on that server.
-   */
+  /** Reads up to `pageMax` rows of this kind, starting with the lowest batch number. */
   async readFrom(log: Pick<DecisionLog, 'decisions'>): Promise<NotedBatch[]> {
     const rows = await log.decisions(this.prefix, pageMax)
     return rows.map(({ participants: [gid = '', at, epoch, ...others], decidedAt }) => ({

@@ -8,10 +8,7 @@ import { isOnServer } from '../file-locations.ts'
 import { claimGidOf, claimPrefix } from '../../databases/sql/ownership-claim-key.ts'
 import { claimsMax, closeWithTimeout, deploymentOf, retryWhileUnavailable } from './recovery.ts'
 
-/**
- * Returns whether the app's database servers belong to the home with this identity. Returns null if none of the servers
- * belongs to any home. Throws 'engine-unavailable' after `databaseWaitMs`.
- */
+/** Returns null if none of the servers belongs to any home. Throws 'engine-unavailable' after `databaseWaitMs`. */
 export async function serversBelongTo(identity: string, options: HomeOptions): Promise<boolean | null> {
   const deadline = performance.now() + options.databaseWaitMs
   const deployment = deploymentOf(identity)
@@ -26,10 +23,7 @@ export async function serversBelongTo(identity: string, options: HomeOptions): P
   return result
 }
 
-/**
- * Returns a database's claims (the rows that record which home it belongs to), each mapped to the deployment name of
- * the home that made the claim.
- */
+/** Maps each claim of a database to the deployment name of the home that made it. */
 async function ownersOf(server: ParticipantHandle, options: HomeOptions, deadline: number): Promise<Map<string, string | undefined>> {
   const participant = await server.connect({ branchesMax: 1 })
   try {

@@ -2,7 +2,7 @@
 import type { AttentionItem, AttentionSource } from '../../std/attention-contract.ts'
 import { refOf } from '../../std/attention-sources.ts'
 
-/** A batch that has waited for less than this many milliseconds is only slow. The doctor uses the same threshold. */
+/** A batch that has waited less than this is only slow. The doctor uses the same threshold. */
 const waitedMsMin = 1_000
 
 /** `unfinished` has the databases of each batch, and the `performance.now()` time since which it waits, by gid. */

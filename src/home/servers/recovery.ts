@@ -1,4 +1,8 @@
-/** Claims and checks the app's database servers, and retries calls while a server is unavailable. */
+/**
+ * Claims and checks the app's database servers, and retries calls while a server is unavailable.
+ *
+ * A *claim* is a row among a database's decisions that records which home the database belongs to.
+ */
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
@@ -14,18 +18,14 @@ import {
 import { retry, isRetryable } from '../../std/async/retry.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 
-/** The initial and the maximum delay between retries on an unavailable database, in milliseconds. */
 const retryBaseMs = 50
 const retryMsMax = 1_000
-/** The timeout for closing connections that have no work to finish, in milliseconds. */
+/** The timeout for closing connections that have no work to finish. */
 const closeMsMax = 500
 /** A database is refused with 'database-unfit' after this many consecutive checks have found an error. */
 const checksMax = 3
 
-/**
- * Returns the deployment name that transaction ids (gids) contain. The name is short, and is derived from home's
- * identity so that it is unique to that home.
- */
+/** The deployment name in gids is short, and is derived from home's identity so that it is unique to that home. */
 export function deploymentOf(identity: string): string {
   return `j${BigInt(`0x${identity.replaceAll('-', '')}`)
     .toString(36)
@@ -33,19 +33,12 @@ export function deploymentOf(identity: string): string {
     .slice(-11)}`
 }
 
-/** The maximum number of app claims (rows that record which home an app's database belongs to) that are read from one database. */
 export const claimsMax = 1_000
 
-/**
- * Returns the name of the row which records that a home has imported the Headrace 0.1.0 journal with this identity. The
- * row is stored in the table of transaction decisions, like the row that claims a database for an app.
- */
+/** Names the row among the decisions which records that a home has imported the 0.1.0 journal with this identity. */
 export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
 
-/**
- * The name of the row that records the app's option `outcomesMax`, as it was when the journal file of an earlier
- * release was imported into home.
- */
+/** Names the row that records the app's `outcomesMax` at the time when the journal was imported. */
 export const outcomesMaxNote = 'journal_outcomes_max'
 
 /** Creates a row that stores `values` under a name in the table of decisions. The row does not belong to a transaction. */

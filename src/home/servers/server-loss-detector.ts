@@ -23,10 +23,7 @@ import { gidPrefix, parseGid } from '../../components/transaction/coordinator/gl
 import { BatchNotes, compareBatches, type NotedBatch, pageMax } from './batch-notes.ts'
 import { reportLostBatches } from '../lost-batch-warning.ts'
 
-/**
- * The interval between periodic comparisons of home with another database server to detect lost batches, in
- * milliseconds. Deleting commit markers also triggers a comparison.
- */
+/** Deleting commit markers also triggers a comparison. */
 const compareEveryMs = 5_000
 
 export interface LossDetectorDependencies {
@@ -40,22 +37,12 @@ export interface LossDetectorDependencies {
 
 type Server = Participant & Required<Pick<Participant, 'marked' | 'exchange'>>
 
-/**
- * The result of comparing one page of home's batch records with a database server, to check whether the server still
- * has those batches. Each list of batches starts with the oldest.
- */
+/** The result of comparing one page of notes with the server. Each list starts with the oldest batch. */
 interface Comparison {
   readonly marked: ReadonlySet<string>
-  /**
-   * The watermark rows on this database server. Each says that every batch up to a given number is either on the server
-   * or was reported as lost. Only the last row is valid. There are several only if an update of the watermark was
-   * interrupted.
-   */
+  /** Only the last watermark is valid. There are several only if an update was interrupted. */
   readonly watermarks: readonly NotedBatch[]
-  /**
-   * The batches that have not been checked for loss yet (those after the server's watermark). `present` lists the
-   * batches that have a commit marker on the server, and `lost` the batches that have none.
-   */
+  /** The batches after the watermark: `present` lists those with a commit marker, and `lost` those without. */
   readonly present: readonly NotedBatch[]
   readonly lost: readonly NotedBatch[]
   /** The first batch that is prepared on the database server but not yet committed there, and all later batches. */
@@ -71,10 +58,7 @@ export class ServerLossDetector {
   readonly #compareLock = new Semaphore(1)
   /** False until `start` has succeeded. Before that, another owner may still be using the database server. */
   #isOwned = false
-  /**
-   * The last message that was logged about lost batches, so that it is not repeated. Cleared once the database server
-   * stores a watermark (the batch number up to which all losses have been reported) that covers the lost batches.
-   */
+  /** The last message about lost batches, so that it is not repeated. Cleared once a watermark covers them. */
   #lastMessage = ''
 
   private constructor(server: Server, dependencies: LossDetectorDependencies) {
@@ -86,9 +70,8 @@ export class ServerLossDetector {
   }
 
   /**
-   * Creates the detector that notices when a database server has lost committed batches. Wraps the participant's
-   * `forget`, so that every deletion of commit markers goes through this detector. Returns null if the participant's
-   * engine does not support this detection.
+   * Wraps the participant's `forget`, so that every deletion of commit markers goes through the detector. Returns null
+   * if the engine does not support the detection.
    */
   static guard(participant: Participant, dependencies: LossDetectorDependencies): ServerLossDetector | null {
     if (participant.marked === undefined || participant.exchange === undefined) return null
@@ -97,10 +80,7 @@ export class ServerLossDetector {
     return detector
   }
 
-  /**
-   * Compares the batches that home has recorded with the batches that the database server has, and schedules periodic
-   * comparisons. Call it after taking over the server and before the first batch. It can be called again if it throws.
-   */
+  /** Compares now and periodically. Call it after the takeover and before the first batch. It can be repeated if it throws. */
   async start(lifetime: Lifetime): Promise<void> {
     await this.#compare([])
     await this.#reportHomeLoss()
@@ -111,20 +91,13 @@ export class ServerLossDetector {
     lifetime.every(compareEveryMs, 'idle', compare)
   }
 
-  /**
-   * Returns a row that records that a batch wrote to this database server. Home must commit the row with that batch, so
-   * that it can be detected if the server loses the batch.
-   */
+  /** Home must commit this note with its batch. */
   noteOf({ gid, decidedAt, participants }: Decision, batch: number): Decision {
     const others = participants.filter((name) => name !== this.#server.name)
     return this.#notes.rowOf({ batch, at: decidedAt, gid, epoch: this.#dependencies.epoch, others })
   }
 
-  /**
-   * Logs the committed batches that the database server has lost, advances the watermark (the batch number up to which
-   * the server has been checked), and deletes the given commit markers. Throws if the commit markers cannot be deleted
-   * yet.
-   */
+  /** Logs the lost batches, advances the watermark, and deletes these markers. Throws if they cannot be deleted yet. */
   async #compare(wanted: readonly string[] | 'orphans'): Promise<void> {
     const { home } = this.#dependencies
     await this.#compareLock.acquire()
@@ -139,9 +112,8 @@ export class ServerLossDetector {
         if (mustWait) gids.clear()
         await this.#advanceWatermark(found, gids)
         const covered = notes.slice(0, notes.length - found.open.length).slice(0, -1)
-        // For each batch that wrote to this database server, home stores a record (note) and the server stores a commit marker. A
-        // note is normally retained while its marker exists. But if there are more notes than one read returns, delete them even
-        // if their markers cannot be deleted. The abandoned markers only take up space.
+        // A note is normally retained while its marker exists. But if there are more notes than one read returns,
+        // delete them even if their markers cannot be deleted. The abandoned markers only take up space.
         const done = covered.filter(({ gid }) => !isLast || gids.has(gid) || !found.marked.has(gid))
         if (done.length > 0) await home.forget(done.map((note) => this.#notes.nameOf(note)))
         if (mustWait) throw this.#notComparedError()
@@ -172,16 +144,14 @@ export class ServerLossDetector {
     // can be between prepare and commit.
     prepared.push(...(await this.#server.prepared(last.gid)))
     const second = await this.#read(notes, new Set(prepared.map(({ gid }) => gid)))
-    // The two reads may have reached different servers. Abandon the check for lost batches if the reads return different
-    // watermarks (the batch number up to which a server has been checked).
+    // Different watermarks mean that the two reads may have reached different servers.
     if (second.watermarks.at(-1)?.gid !== first.watermarks.at(-1)?.gid) throw this.#notComparedError()
     return second
   }
 
   /**
-   * On the server, a batch is first prepared, then has a commit marker, and is finally covered by a watermark (the
-   * batch number up to which the server has been checked). The three states are queried in the same order, so a batch
-   * that advances meanwhile cannot be missed.
+   * On the server, a batch is first prepared, then has a commit marker, and is finally covered by a watermark. The
+   * three states are queried in the same order, so a batch that advances meanwhile cannot be missed.
    */
   async #read(notes: readonly NotedBatch[], prepared: ReadonlySet<string>): Promise<Comparison> {
     const marked = new Set(await this.#server.marked(notes.map(({ gid }) => gid)))
@@ -198,10 +168,7 @@ export class ServerLossDetector {
     }
   }
 
-  /**
-   * Advances the server's watermark (the batch number up to which every batch is present or was reported as lost) past
-   * the finished batches, and deletes the commit markers in `gids`.
-   */
+  /** Advances the watermark past the finished batches, and deletes the commit markers in `gids`. */
   async #advanceWatermark({ watermarks, present, lost }: Comparison, gids: ReadonlySet<string>): Promise<void> {
     const nameOf = (watermark: NotedBatch): string => this.#watermarks.nameOf(watermark)
     const next = [...present, ...lost].sort(compareBatches).at(-1)

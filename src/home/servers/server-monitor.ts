@@ -19,7 +19,7 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import type { ServerHealth } from '../contract.ts'
 import { tagUnavailable } from '../batch-failures.ts'
 
-/** The maximum time that a batch waits for the first probe of a server that may be down. */
+/** How long a batch waits for the first probe of a suspect server. */
 const firstProbeMsMax = 1_000
 
 export class ServerMonitor implements ServerHealth {
@@ -29,9 +29,9 @@ export class ServerMonitor implements ServerHealth {
   mustWrite = false
   wasWritten = false
   hasRecentWrite: ServerHealth['hasRecentWrite'] = null
-  /** Non-null while the server is suspected to be down. Resolves when the first probe has finished or timed out. */
+  /** Non-null while the server is suspect. Resolves when the first probe has finished or timed out. */
   #suspect: Promise<unknown> | null = null
-  /** The last transient error of a health probe since the database server was first suspected to be down. */
+  /** The last transient error of a probe since the server became suspect. */
   #cause: HeadraceError | null = null
 
   constructor(name: string, probeOnce: ServerHealth['probeOnce'], lifetime: Lifetime) {
@@ -47,8 +47,7 @@ export class ServerMonitor implements ServerHealth {
     this.#cause = null
     this.mustWrite = true
     const shouldRetry = (error: unknown): boolean => {
-      // Stop probing after a permanent error, because such an error also shows that the database server responds. The next batch
-      // gets the same error and handles it.
+      // A permanent error also shows that the server responds. The next batch gets the same error and handles it.
       if (!isRetryable(error) || error.code === 'epoch-outdated') return false
       this.#cause = error
       first.resolve()
@@ -58,12 +57,11 @@ export class ServerMonitor implements ServerHealth {
       this.#suspect = null
       first.resolve()
     }
-    // Start a new probe. A probe that is already running began before the failure, so its success proves nothing, and it may hang
-    // on a dead connection.
+    // A running probe began before the failure, so its success proves nothing, and it may hang on a dead connection.
     detach(this.healthProbe.probeNow(shouldRetry).then(clear))
   }
 
-  /** Throws 'engine-unavailable' while the server is suspected to be down. The error's `details.away` is the name of the server. */
+  /** Throws 'engine-unavailable' while the server is suspect. The error's `details.away` is the name of the server. */
   async check(): Promise<void> {
     if (this.#suspect !== null) await this.#suspect
     if (this.#suspect === null) return
@@ -80,8 +78,7 @@ export class ServerMonitor implements ServerHealth {
       await this.probeOnce(mustWrite)
     } catch (error) {
       this.mustWrite ||= mustWrite
-      // Ignore a health probe that fails because the server has reached its connection limit, as long as batches still succeed on
-      // their existing connections.
+      // Ignore a probe that hits the server's connection limit, as long as batches succeed on their existing connections.
       if (this.#suspect !== null || !isOutOfConnections(error) || hasRecentWrite?.() !== true) throw error
     }
   }

@@ -26,9 +26,8 @@ import { tagUnavailable } from '../batch-failures.ts'
 import type { HomeOptions } from '../contract.ts'
 import { claim, retryWhileUnavailable } from './recovery.ts'
 
-/** How long the new owner of a shared home waits for a server before it goes on without that server, in milliseconds. */
+/** How long the new owner of a shared home waits for a server before it goes on without that server. */
 const waitMsMax = 2_000
-/** The first and the longest pause between two attempts in the background, in milliseconds. */
 const retryBaseMs = 20
 const retryMsMax = 500
 

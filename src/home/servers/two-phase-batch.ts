@@ -28,12 +28,8 @@ import type { Batch, BatchRecord, Committed, DecidingBatch } from '../contract.t
  */
 const unknownCodes: ReadonlySet<string> = new Set(['storage-failed', 'fenced'])
 
-/** The callbacks that a batch invokes when it commits or fails. */
 interface BatchHooks {
-  /**
-   * Returns the notes (rows that record which servers the batch wrote to) that home commits together with this
-   * decision, so that lost batches can be detected.
-   */
+  /** Returns the notes that home commits with this decision, so that lost batches can be detected (batch-notes.ts). */
   notesOf(decision: Decision, batch: number): Decision[]
   /** Tracks a decided transaction. Returns null if it is visible in all of its databases, or a promise that resolves when it is. */
   trackPhase2(receipt: CommitReceipt<Committed>): Promise<void> | null
@@ -130,8 +126,7 @@ export class TwoPhaseBatch implements Batch {
   }
 
   async releaseSavepoint(): Promise<void> {
-    // Check the database servers for failed statements before releasing the savepoint anywhere. If the release fails, the
-    // savepoint must still be open on all databases.
+    // Check for failed statements first. If the release fails, the savepoint must still be open on all databases.
     await this.#global.check()
     await this.#inner.releaseSavepoint()
     await this.#failures.trackInternal(this.#global.releaseSavepoint())
@@ -153,7 +148,7 @@ export class TwoPhaseBatch implements Batch {
       } catch (error) {
         refused = error
         if (HeadraceError.is(error) && !unknownCodes.has(error.code)) throw error
-        // The decision may or may not be on disk, and only home can determine that. No branch may be rolled back until the result is known.
+        // Only home can determine whether the decision is on disk. No branch may be rolled back until then.
         throw new HeadraceError('transaction-unknown', undefined, { cause: error })
       }
     }
@@ -181,7 +176,7 @@ export class TwoPhaseBatch implements Batch {
   }
 }
 
-/** Waits for all promises to settle, so that no call remains in flight. Then throws the error of the first rejected promise in the list. */
+/** Waits for all promises, so that no call remains in flight. Then throws the first error in the list. */
 async function settleAll(...running: Promise<void>[]): Promise<void> {
   const done = await Promise.allSettled(running)
   for (const each of done) if (each.status === 'rejected') throw each.reason

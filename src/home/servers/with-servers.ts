@@ -26,24 +26,17 @@ import { ServerMonitor } from './server-monitor.ts'
 import { isOutdated, type PendingTakeovers, type ServerTakeover, takeOverAll, takeOverInBackground, takeoverOf } from './takeover.ts'
 import { TwoPhaseBatch } from './two-phase-batch.ts'
 
-/**
- * The maximum time from the start of a batch to its decision. Normally the timeouts of its handlers and statements end
- * a batch much sooner.
- */
+/** The limit from the start of a batch to its decision. The timeouts of its handlers and statements normally end it sooner. */
 const batchTimeoutMs = 3_600_000
 /** The number of connections per database for phase 2 and recovery, in addition to the batch's own connection. */
 const extraConnections = 4
-/**
- * How long a batch waits for phase 2 of its commit. After that, only the batch's outcomes keep waiting, and the next
- * batch may begin on other databases.
- */
+/** After this wait for phase 2, only the batch's outcomes keep waiting, and the next batch may begin on other databases. */
 const phase2WaitMs = 50
-/** If phase 2 of a commit takes longer than this many milliseconds, the database is treated as unavailable, even if it responds. */
+/** If phase 2 takes longer than this, the database is treated as unavailable, even if it responds. */
 const phase2UnavailableMs = 1_000
 /**
- * The timeouts for closing the databases, in milliseconds. `failed` applies after a failed start. `worked` applies
- * after normal operation, when there may be transactions to finish. `shared` is short, because the next owner is
- * waiting, and finishes these transactions anyway.
+ * `failed` applies after a failed start. `worked` applies after normal operation, when there may be transactions to
+ * finish. `shared` is short, because the next owner is waiting, and finishes these transactions anyway.
  */
 const closeMsMax = { failed: 500, worked: 5_000, shared: 300 }
 
@@ -63,8 +56,7 @@ export async function withServers(home: DecidingHome, servers: readonly Particip
     homeName: options.home ?? home.decisions.name,
   }
   const lossDetectors = new Map<string, ServerLossDetector>()
-  // A `ServerLossDetector` uses commit markers to detect commits that a database server has lost. Install it as soon as the
-  // server is connected, before recovery can delete a marker.
+  // Install the loss detector as soon as the server is connected, before recovery can delete a commit marker.
   const guarded = (handle: ParticipantHandle): ParticipantHandle => ({
     ...handle,
     name: handle.name,
@@ -168,10 +160,7 @@ function addTwoPhaseCommit(
 ): Home {
   const { participants } = coordinator.deployment
   const [begin, close, checkCapacity] = [home.begin.bind(home), home.close.bind(home), home.checkCapacity?.bind(home)]
-  /**
-   * The decided transactions that are still in phase 2, each with the names of its databases and the time since which
-   * it has been pending.
-   */
+  /** The decided transactions that are still in phase 2. */
   const unfinished = new Map<string, { readonly names: readonly string[]; readonly since: number; readonly isInherited?: true }>()
   for (const { gid, databases, ended } of home.inherited ?? []) {
     unfinished.set(gid, { names: databases, since: performance.now(), isInherited: true })
@@ -179,12 +168,12 @@ function addTwoPhaseCommit(
   }
   offerAttention(lifetime, () => [unfinishedBatchSource(unfinished)])
   let probes = 0
-  // To test whether a database server is available, a probe opens a transaction branch, as a batch does. The readers' connections
-  // would prove nothing, because they are separate and can work without a primary server.
+  // A probe opens a transaction branch, as a batch does. The readers' connections would prove nothing, because they are
+  // separate and can work without a primary server.
   const probe = async (participant: Participant, mayWrite: boolean): Promise<void> => {
     pending.throwIfPending(participant.name)
     const gid = `ask_${epoch.deployment}_${epoch.epoch}_${++probes}`
-    // To test whether the server accepts writes, the probe locks the row that stores the epoch. The server counts that lock as a write.
+    // A write probe locks the row that stores the epoch. The server counts that lock as a write.
     const branch = await participant.begin({ gid, epochs: mayWrite ? [epoch] : [], statementTimeoutMs, lockTimeoutMs: rowWaitMs })
     try {
       if (!mayWrite) await branch.database.sql`select 1`
@@ -271,10 +260,7 @@ function addTwoPhaseCommit(
       }
     },
     inDoubt: () => [...unfinished.values()].map(({ names, since }) => ({ databases: names, ms: performance.now() - since })),
-    /**
-     * Closes the connections to the other database servers, and then closes home. The next owner finishes
-     * any transaction that is decided but not yet committed everywhere.
-     */
+    /** Closes the servers, and then home. The next owner finishes any decided transaction that has not committed everywhere. */
     close(successor?: string): Promise<void> {
       return lifetime.close(async () => {
         try {

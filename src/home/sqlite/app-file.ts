@@ -21,7 +21,7 @@ import { IdWatcher } from './id-watcher.ts'
 import type { FileMarker } from './last-batch-marker.ts'
 
 const cacheKiB = 64 * 1024
-/** How long to wait for another program's lock on the file before throwing 'sql-busy', in milliseconds. */
+/** How long to wait for another program's lock on the file before throwing 'sql-busy'. */
 const lockWaitMsMax = 1_000
 /**
  * The WAL is checkpointed when it reaches this many pages. SQLite allocates index space for 4,062 pages when it opens a
@@ -30,19 +30,15 @@ const lockWaitMsMax = 1_000
 const walPagesMax = 3_000
 /**
  * Each checkpoint attempt sorts the whole WAL, even if an open read transaction prevents any progress. So if at least
- * `blockedPagesMin` WAL pages remain after a checkpoint, the next attempt is delayed. The delay is one millisecond per
- * `blockedPagesPerMs` pages.
+ * `blockedPagesMin` WAL pages remain after a checkpoint, the next attempt is delayed.
  */
 const blockedPagesMin = 2 * walPagesMax
 const blockedPagesPerMs = 100
-/** A WAL that has grown because a reader blocked checkpoints is truncated back to this size, in bytes. */
+/** A WAL that has grown because a reader blocked checkpoints is truncated back to this size. */
 const walSizeLimitBytes = 64 * 1024 ** 2
-/**
- * The maximum number of bytes by which the WAL shrinks each time that SQLite restarts it. The limit exists because the
- * commit waits until the file system has freed the space.
- */
+/** Limits how far the WAL shrinks at each restart, because the commit waits until the file system has freed the space. */
 const walShrinkBytesMax = 16 * 1024 ** 2
-/** The allowed sizes of a multi-row INSERT statement, in rows. Leftover rows that do not fill a statement use the next smaller size. */
+/** The sizes of a multi-row INSERT, in rows. Leftover rows that do not fill a statement use the next smaller size. */
 const insertSizes = [32, 8, 1]
 
 export class AppFile {
@@ -53,14 +49,13 @@ export class AppFile {
   #writer: SqliteWriter | null = null
   #methods: DatabaseMethods | null = null
   #identity: FileIdentity | null = null
-  /** The in-memory updates to run when the open transaction commits. */
   #afterCommit: (() => void)[] = []
-  /** The time until which WAL checkpoints are skipped because a reader blocked the last one, on the `performance.now()` clock. */
+  /** The `performance.now()` time until which checkpoints are skipped, because a reader blocked the last one. */
   #checkpointPausedUntil = 0
   #idWatcher: IdWatcher | null = null
   marker: FileMarker | null
 
-  /** The SQLite file stays read-only until `open` is called, so nothing is changed if the app's startup is refused before that call. */
+  /** The file stays read-only until `open`, so a start that is refused before that call changes nothing. */
   constructor({ name, path }: FileOptions, { marker, reader }: CheckedFile) {
     this.name = name
     this.path = path
@@ -103,7 +98,6 @@ export class AppFile {
     return this.#writer
   }
 
-  /** The database methods that handlers call on this file. */
   get methods(): DatabaseMethods {
     if (this.#methods === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open for writing.`)
     return this.#methods
@@ -118,7 +112,7 @@ export class AppFile {
     return (this.statement('pragma schema_version').get() as { schema_version: number }).schema_version
   }
 
-  /** Returns the prepared statement for an SQL text, and caches it. The cache stays small, because Headrace uses few distinct texts. */
+  /** Caches the statement. The cache stays small, because Headrace uses few distinct texts. */
   statement(text: string): StatementSyncInstance {
     const known = this.#statements.get(text)
     if (known !== undefined) return known
@@ -127,10 +121,7 @@ export class AppFile {
     return statement
   }
 
-  /**
-   * Inserts many rows per statement, because executing a statement costs as much as inserting a row. `head` is the SQL
-   * text before `values`.
-   */
+  /** Executing a statement costs as much as inserting a row, so each inserts many. `head` is the SQL before `values`. */
   insertRows(head: string, rows: readonly (readonly (string | number | null)[])[]): void {
     let next = 0
     for (const count of insertSizes) {
@@ -143,7 +134,7 @@ export class AppFile {
     }
   }
 
-  /** Begins a transaction, and first waits for other programs that are writing to the file. Throws 'sql-busy' if the wait times out. */
+  /** First waits for other programs that are writing to the file. Throws 'sql-busy' if the wait times out. */
   async begin(waitMs?: number): Promise<void> {
     this.#checkpointIfDue()
     await retryWhileLocked(this.name, () => this.#openWriter.begin(), waitMs)
@@ -167,10 +158,7 @@ export class AppFile {
     }
   }
 
-  /**
-   * Runs a whole transaction synchronously, so that concurrent callers cannot interleave. Does not run the
-   * `afterCommit` actions that update in-memory state.
-   */
+  /** Runs a whole transaction synchronously, so that callers cannot interleave. Does not run the `afterCommit` actions. */
   writeSync<T>(action: () => T): T {
     return this.#openWriter.transaction(action)
   }
@@ -198,17 +186,13 @@ export class AppFile {
     this.runCommitHooks()
   }
 
-  /**
-   * Runs the in-memory updates that `afterCommit` has registered. Call it before the commit only if you discard the
-   * in-memory state when the transaction fails.
-   */
+  /** Runs the `afterCommit` actions. Call it before the commit only if you discard the in-memory state after a failure. */
   runCommitHooks(): void {
     const after = this.#afterCommit
     this.#afterCommit = []
     for (const action of after) action()
   }
 
-  /** Rolls back the open transaction, if there is one. */
   rollback(): void {
     this.#afterCommit = []
     this.#writer?.rollback()
@@ -225,7 +209,7 @@ export class AppFile {
     )
   }
 
-  /** Checkpoints as much of the WAL as readers allow, and never waits for them. Returns true if all commits are then in the main file. */
+  /** Checkpoints as much as readers allow, and never waits for them. Returns true if all commits are then in the main file. */
   checkpoint(): boolean {
     return this.#checkpointPassive(this.#runCheckpoint('noop')) === 0
   }
@@ -245,10 +229,8 @@ export class AppFile {
   }
 
   /**
-   * Runs before each transaction, and checkpoints the WAL if it has reached its size limit. Once all commits have been
-   * copied to the main database file, this fact is recorded in Headrace's status row in that file (the file marker),
-   * even if another process ran the checkpoint. The next commit may then overwrite the WAL from its beginning
-   * (last-batch-marker.ts).
+   * Runs before each transaction. Once all commits are in the main file, the marker records that, even if another
+   * process ran the checkpoint. The next commit may then overwrite the WAL from its beginning (last-batch-marker.ts).
    */
   #checkpointIfDue(): void {
     const pages = this.#runCheckpoint('noop')
@@ -261,9 +243,8 @@ export class AppFile {
   }
 
   /**
-   * Runs a passive checkpoint. `pages` is the number of WAL pages that are not yet checkpointed. Returns the number
-   * that remain afterwards. If a reading connection blocks the checkpoint, further checkpoints pause for a while. If
-   * that connection belongs to a backup, the pause also lets the backup run its own checkpoint.
+   * Returns how many of the `pages` in the WAL remain. If a reader blocks the checkpoint, further checkpoints pause for
+   * a while. If that reader is a backup, the pause also lets it run its own checkpoint.
    */
   #checkpointPassive(pages: number): number {
     if (pages >= blockedPagesMin && performance.now() < this.#checkpointPausedUntil) return pages
@@ -288,7 +269,7 @@ export class AppFile {
     return log - checkpointed
   }
 
-  /** Runs a checkpoint. No command is at fault if it fails, so 'sql-failed' is reported as 'storage-failed'. */
+  /** No command is at fault if a checkpoint fails, so 'sql-failed' is reported as 'storage-failed'. */
   #checkpoint(mode: 'noop' | 'passive' | 'truncate'): WalPages {
     try {
       return this.#openWriter.checkpoint(mode)
@@ -307,16 +288,12 @@ export function isDiskFull(error: unknown): boolean {
   return sqliteError('', error).code === 'disk-full'
 }
 
-/**
- * Translates an error from one of Headrace's own statements. Such an error is never a caller's fault, so 'sql-failed'
- * becomes 'storage-failed'.
- */
+/** An error of Headrace's own statement is never a caller's fault, so 'sql-failed' becomes 'storage-failed'. */
 export function internalSqlError(name: string, error: unknown): HeadraceError {
   const known = sqliteError(name, error)
   return known.code === 'sql-failed' ? new HeadraceError('storage-failed', known.message, { cause: error }) : known
 }
 
-/** The minimum interval between two checks of the file system, in milliseconds. */
 const identityCheckEveryMs = 100
 
 /** Detects that an open SQLite file or its WAL has been deleted or replaced. */
@@ -330,17 +307,13 @@ class FileIdentity {
     this.#known = this.#paths.map(identityOf)
   }
 
-  /**
-   * Returns the path whose file was deleted or replaced. Returns null if no file has changed, or if the last check was
-   * less than `identityCheckEveryMs` ago.
-   */
+  /** Returns null if no file has changed, or if the last check was less than `identityCheckEveryMs` ago. */
   lostPath(): string | null {
     const now = performance.now()
     if (now - this.#checkedAt < identityCheckEveryMs) return null
     this.#checkedAt = now
     const found = this.#paths.map(identityOf)
-    // Do not report a WAL file as lost if it did not exist at the last check. Its identity (device and inode number) is recorded
-    // once the file appears.
+    // A WAL that did not exist at the last check is not lost. Its identity is recorded once it appears.
     const lost = this.#paths.find((_, index) => this.#known[index] !== null && this.#known[index] !== found[index])
     this.#known = found
     return lost ?? null

@@ -11,7 +11,6 @@ import { type AppFile, internalSqlError } from './app-file.ts'
 import { IdMarks, skippingReservedIds } from './id-marks.ts'
 import { clearLastWrite } from './last-write.ts'
 
-/** The operations that home provides to a batch. */
 export interface BatchHooks {
   commit(record: BatchRecord, decisions?: BatchDecisions): Committed
   /** Rolls back the transactions on all files. Never throws. */

@@ -33,14 +33,11 @@ import type { Records } from './records/records.ts'
 import type { SecondaryFile } from './redo/secondary-file.ts'
 import { type SecondaryBatch, SecondaryFiles } from './redo/secondary-files.ts'
 
-/** When the redo in home reaches this many bytes, the other SQLite files are synced to disk, so that the redo can be deleted. */
+/** When the redo reaches this size, the secondary files are synced to disk, so that the redo can be deleted. */
 const redoBytesMax = 16 * 1024 ** 2
 const catchUpPauseMsMax = 1_000
 
-/**
- * The fields of home's file marker (the row with the file's identity and state) that a commit may change. A commit also
- * changes the batch number and `openMs`, the total time that home has been open.
- */
+/** The fields of home's marker that a commit may change, besides the batch number and `openMs`. */
 type MarkChange = Partial<Pick<FileMarker, 'position' | 'open' | 'tried'>>
 
 /** The SQLite files of an app, opened for writing. */
@@ -57,7 +54,7 @@ export class CommitRunner {
   readonly #secondaries: SecondaryFiles
   readonly #records: Records
   readonly #release: () => void
-  /** Serializes the writes to home's file and the app's other SQLite files. No other part of Headrace writes to these files. */
+  /** Serializes the writes to home and the secondary files. No other part of Headrace writes to them. */
   readonly #writeLock = new Semaphore(1)
   readonly #lifetime = new Lifetime(homeClosedError)
   readonly #openMsBefore: number
@@ -128,8 +125,7 @@ export class CommitRunner {
       await this.writeLocked(() => undefined, { open: 0 })
       for (const file of this.files) file.truncateWal()
     } catch (error) {
-      // Ignore a full disk, or a lock that another program holds. All commits are in the WAL files, and the next start continues
-      // from there.
+      // Ignore a full disk, or another program's lock. All commits are in the WALs, and the next start continues from there.
       if (!isDiskFull(error) && !(HeadraceError.is(error) && error.code === 'sql-busy')) throw error
     } finally {
       this.#failure ??= homeClosedError()
@@ -148,10 +144,7 @@ export class CommitRunner {
     return this.#file.marker?.position ?? 0
   }
 
-  /**
-   * The total time that home has been open, in milliseconds. Outcomes expire by this clock, so that a jump of the wall
-   * clock cannot expire an id early.
-   */
+  /** How long home has been open in total. Outcomes expire by this clock, so a jump of the wall clock expires no id early. */
   get openMs(): number {
     return Math.floor(this.#openMsBefore + performance.now() - this.#openedAt)
   }
@@ -190,7 +183,7 @@ export class CommitRunner {
     await new Promise(() => {})
   }
 
-  /** Syncs the SQLite files other than home to disk, and then deletes their redo from home. */
+  /** Syncs the secondary files to disk, and then deletes their redo from home. */
   async #checkpointSecondaries(): Promise<void> {
     if (this.#records.redo.bytes === 0) return
     const batches = this.#secondaries.checkpoint()
@@ -210,7 +203,6 @@ export class CommitRunner {
     return this.#decide(action, change)
   }
 
-  /** Calls `run` with the write lock held, so that no batch and no other write runs concurrently. */
   async withWriteLock<T>(run: () => Promise<T>): Promise<T> {
     await this.#writeLock.acquire()
     try {
@@ -223,14 +215,10 @@ export class CommitRunner {
     }
   }
 
-  /**
-   * Runs `action` in home's open transaction, and commits. The changes of `action` are on disk when this method
-   * returns. They take effect completely or not at all.
-   */
+  /** Runs `action` in home's open transaction, and commits atomically. The changes are on disk when this method returns. */
   #decide<T>(action: (batch: number) => T, change: MarkChange = {}): T {
     const batch = (this.#file.marker as FileMarker).batch + 1
-    // A failure of Headrace's own statements is never a command's fault. The commit itself, however, can fail because of a
-    // deferred constraint of the app.
+    // Headrace's own statements never fail by a command's fault. The commit can, because of a deferred constraint.
     let errorOf = internalSqlError
     try {
       const result = action(batch)

@@ -12,14 +12,11 @@ import type { AppFile } from './app-file.ts'
 
 export interface DatabaseLocation {
   readonly name: string
-  /**
-   * The path of a SQLite file, or null for a database on a server. A file inside home's folder has a relative path, so
-   * that the folder can be moved.
-   */
+  /** Null for a database on a server. A file inside home's folder has a relative path, so that the folder can be moved. */
   readonly file: string | null
 }
 
-/** Stores the locations of the app's databases in home. Must be called inside the startup transaction. */
+/** Must be called inside the startup transaction. */
 export function writeLocations(home: AppFile, others: readonly Pick<FileOptions, 'name' | 'path'>[], servers: readonly string[]): void {
   home.statement('delete from headrace_place').run()
   const insert = home.statement('insert into headrace_place (name, file) values (?, ?)')
@@ -28,10 +25,7 @@ export function writeLocations(home: AppFile, others: readonly Pick<FileOptions,
   for (const name of servers) insert.run(name, null)
 }
 
-/**
- * Records that this home belongs to the app, because several apps may share one folder (home/choose-home.ts). Must be
- * called inside a transaction.
- */
+/** Records that this home belongs to the app, as apps may share a folder (home/choose-home.ts). Needs an open transaction. */
 export function writeClaim(home: AppFile, app: string): void {
   const notes = new DecisionTable(home)
   if (notes.find(claimGidOf(app)) === null) notes.insert(noteOf(claimGidOf(app), []))

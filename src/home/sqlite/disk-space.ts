@@ -6,10 +6,7 @@ import type { AppFile } from './app-file.ts'
 const pages = `select (page_count - freelist_count) * page_size as held, freelist_count * page_size as reusable
   from pragma_page_count, pragma_freelist_count, pragma_page_size`
 
-/**
- * Returns home's disk usage, or null if the file or the disk cannot report it. Errors are ignored, because the next
- * write will detect them.
- */
+/** Returns null if the file or the disk cannot report it. Errors are ignored, because the next write will detect them. */
 export function spaceOf(file: AppFile): HomeSpace | null {
   try {
     const { held, reusable } = file.statement(pages).get() as { held: number; reusable: number }

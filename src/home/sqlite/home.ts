@@ -73,8 +73,7 @@ export class SqliteHome implements DecidingHome {
   }
 
   async append(entries: readonly Entry[], followUps?: FollowUpChanges): Promise<KnownId[]> {
-    // The last command in `entries` does not always have the highest position. When a caller asks for its command to be
-    // persisted, that command may be appended after newer commands.
+    // The last entry may not have the highest position: a command that a caller asks to persist may follow newer commands.
     const position = entries.reduce((highest, entry) => Math.max(highest, entry.position), this.#runner.position)
     const append = (): KnownId[] => {
       const known = this.#records.append(entries)
@@ -200,9 +199,9 @@ export class SqliteHome implements DecidingHome {
     if (pages.isTailOverdue(this.#runner.openMs, this.#retentionMs)) await this.#runner.write(() => pages.flushTail())
     const due = () => pages.oldest(dueMs)
     const end = pages.last ?? 0
-    // Continue until some outcomes are deleted, because returning 0 tells the caller that nothing has expired. One database row
-    // holds several outcomes. The outcomes of dead letters must be kept, so they are copied to new rows, which a later call
-    // handles. Deleting a row that holds only such outcomes therefore removes no outcome.
+    // Continue until some outcomes are deleted, because 0 tells the caller that nothing has expired. The outcomes of
+    // dead letters are copied to new rows, which a later call handles. So deleting a row with only such outcomes
+    // removes none.
     while ((this.#runner.read(due)?.last ?? Infinity) <= end) {
       const dropped = await this.#runner.write(() => this.#records.dropSome(due(), this.#runner.openMs))
       if (dropped > 0) return dropped

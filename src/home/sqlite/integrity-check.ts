@@ -17,21 +17,16 @@ import { lossIn } from './vanished-tables.ts'
 import { vanishedError } from '../vanished-tables.ts'
 import { examineWal, isDamaged } from './wal-check.ts'
 
-/** The options for opening one of the app's SQLite databases. */
 export interface FileOptions {
   readonly name: string
   readonly path: string
-  /** The schema that creates the app's tables. */
   readonly schema: Schema | null
 }
 
 export interface CheckedFile {
-  /** The row in which Headrace records the file's home and last batch. Null if Headrace has not used the file before. */
+  /** Null if Headrace has not used the file before. */
   readonly marker: FileMarker | null
-  /**
-   * A read-only connection, or null if the file does not exist. Closing a read-only connection changes nothing, whereas
-   * closing the last writable connection would checkpoint the WAL.
-   */
+  /** Null if the file does not exist. It is read-only, because closing the last writable connection would checkpoint the WAL. */
   readonly reader: DatabaseSyncInstance | null
 }
 

@@ -16,11 +16,11 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { lastVersion, refuseNewer, type Tables } from '../../connections/migration-steps.ts'
 import { homeTables, markerSignature, secondaryTables } from './tables.ts'
 
-/** The operations on a SQLite file that are needed to write its file marker (the row that records the file's home and last batch). */
+/** The operations on a file that are needed to write its marker. */
 interface MarkedFile {
   readonly name: string
   readonly path: string
-  /** This process's in-memory copy of the row that records the file's home and last batch. */
+  /** This process's copy of the marker. */
   marker: FileMarker | null
   statement(text: string): StatementSyncInstance
   afterCommit(action: () => void): void
@@ -37,7 +37,7 @@ export interface FileMarker {
 
   /** The highest position that has been assigned to a command. This field and all following fields are null in a file other than home. */
   readonly position: number | null
-  /** The total time that home has been open since its creation, in milliseconds. Outcomes expire by this clock. */
+  /** The total time that home has been open since its creation. Outcomes expire by this clock. */
   readonly openMs: number | null
   /** 1 while an owner has home open. A new owner that finds 1 knows that the previous owner crashed. */
   readonly open: number | null
@@ -82,11 +82,7 @@ const moveRefusals: Readonly<Record<MoveState, string>> = {
   moved: 'has moved to PostgreSQL, and is no longer used. Name that database as home in defineApp.',
 }
 
-/**
- * Reads the file marker (the row that records a SQLite file's home and last batch) through a connection. Returns null
- * if the file has no marker. Throws 'data-version' or 'data-corrupt'. Throws 'home-moved' for a home that is moving or
- * has moved, unless `mayMove` is true.
- */
+/** Returns null if the file has no marker. Throws 'data-version' or 'data-corrupt', or 'home-moved' unless `mayMove` is true. */
 export function readMarker(database: DatabaseSyncInstance, path: string, mayMove = false): FileMarker | null {
   if (database.prepare("select 1 from sqlite_master where name = 'headrace_home'").get() === undefined) return null
   const row = database.prepare('select * from headrace_home').get() as MarkerRow | undefined
@@ -104,16 +100,10 @@ export function readMarker(database: DatabaseSyncInstance, path: string, mayMove
   return marker
 }
 
-/**
- * The table in which the first release recorded the last batch that was written to a SQLite file. It has one row for
- * each journal (that release's equivalent of home) that has written to the file.
- */
+/** The table in which version 0.1.0 recorded the file's last batch. It has one row for each journal that wrote to the file. */
 export const journalTable = 'headrace_partition'
 
-/**
- * Returns the last batch that the file received from each journal (the file in which version 0.1.0 stored its state).
- * The map's keys consist of the journal's identity and the database name.
- */
+/** Returns the file's last batch from each journal. The keys consist of the journal's identity and the database name. */
 export function journalMarkers(database: DatabaseSyncInstance): Map<string, number> {
   if (database.prepare("select 1 from pragma_table_info(?) where name = 'scope'").get(journalTable) === undefined) return new Map()
   const rows = database.prepare(`select scope, batch from ${journalTable}`).all() as { scope: string; batch: number }[]
@@ -135,10 +125,7 @@ export function immutableUrl(path: string): URL {
   return url
 }
 
-/**
- * Returns the last batch in the main database file, ignoring the WAL. Returns null if the batch cannot be read, for
- * example during a checkpoint.
- */
+/** Returns null if the batch cannot be read, for example during a checkpoint. */
 export function batchWithoutWal(path: string): number | null {
   let database: DatabaseSyncInstance | null = null
   try {
@@ -151,7 +138,7 @@ export function batchWithoutWal(path: string): number | null {
   }
 }
 
-/** Inserts the file marker (the row that records the file's home and last batch) into a SQLite file that has none yet. */
+/** The file must have no marker yet. */
 export function insertMarker(file: MarkedFile, marker: FileMarker): void {
   const { home, name, epoch, batch, moved, position, openMs, open, tried, queue } = marker
   file
@@ -177,10 +164,7 @@ export function insertMarker(file: MarkedFile, marker: FileMarker): void {
   })
 }
 
-/**
- * Updates the file marker, the row that records a SQLite file's home and last batch. Must run in the same transaction
- * as the changes that the marker describes. Throws 'fenced' if another owner has updated the marker.
- */
+/** Must run in the transaction of the changes that the marker describes. Throws 'fenced' if another owner has updated it. */
 export function updateMarker(file: MarkedFile, change: Partial<Omit<FileMarker, 'home' | 'name'>>): void {
   const before = file.marker as FileMarker
   const marker = { ...before, ...change }

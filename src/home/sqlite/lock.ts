@@ -13,9 +13,8 @@ import { inheritPermissions } from '../../std/os/private-files.ts'
 import { openImmutable } from './last-batch-marker.ts'
 import { precedeLockFile } from './vanished-tables.ts'
 
-/** The maximum wait for programs that hold home's lock in shared mode, in milliseconds. These programs read all WAL files of the app. */
+/** How long to wait for the programs that hold the lock in shared mode. They read all WAL files of the app. */
 const readerWaitMsMax = 30_000
-/** The initial and the maximum delay between two attempts, in milliseconds. */
 const retryBaseMs = 2
 const retryMaxMs = 50
 
@@ -46,10 +45,7 @@ export function lockHomeAfterReaders(path: string, signal?: AbortSignal): Promis
   return retry(() => lockHome(path), { shouldRetry, signal, maxElapsedMs: readerWaitMsMax, baseMs: retryBaseMs, maxMs: retryMaxMs })
 }
 
-/**
- * Acquires home's lock in shared mode, which prevents nodes from starting meanwhile. Returns a function that releases
- * the lock, or null if a node holds the lock.
- */
+/** Prevents nodes from starting. Returns a function that releases the lock, or null if a node holds the lock. */
 export function acquireSharedLock(path: string): (() => void) | null {
   precedeLockFile(path)
   const lock = `${path}.lock`

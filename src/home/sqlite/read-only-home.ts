@@ -15,7 +15,7 @@ import { Records } from './records/records.ts'
 import { spaceOf } from './disk-space.ts'
 import { hasAppRows, hasStamp } from './vanished-tables.ts'
 
-/** How long to wait for a program that holds an exclusive lock on the file, in milliseconds. */
+/** How long to wait for a program that holds an exclusive lock on the file. */
 const busyMs = 250
 
 export interface ReadOnlyHome {
@@ -70,14 +70,11 @@ export interface HomeSummary {
   /** The identity of the home that the file belongs to. */
   readonly identity: string
   readonly isHome: boolean
-  /** True if the file is a home that has accepted at least one command. An app that is refused at startup leaves an unused home behind. */
+  /** True for a home that has accepted a command. An app that is refused at startup leaves an unused home behind. */
   readonly isUsed: boolean
   /** The names of the app's other databases at the last start of this home. */
   readonly databases: readonly string[]
-  /**
-   * The names of the claims (rows that record which home a database belongs to) of the apps that have started on this
-   * home, one per app name.
-   */
+  /** The names of the claims of the apps that have started on this home, one per app name. */
   readonly claims: readonly string[]
   /** The app's `outcomesMax` from the time when home imported the app's journal. Null if no journal was imported. */
   readonly firstOutcomesMax: number | null
@@ -88,9 +85,8 @@ export interface HomeSummary {
 }
 
 /**
- * Reads which home a SQLite file belongs to, and a summary if the file is itself a home. Returns null if the row that
- * records the file's home is missing or unreadable. Errors are ignored here, and are reported when the file is opened
- * for use. A home that is moving to PostgreSQL or has moved there counts as unreadable, unless `mayMove` is true.
+ * Returns null if the file's marker is missing or unreadable. Errors are reported only when the file is opened for use.
+ * A home that is moving to PostgreSQL or has moved there counts as unreadable, unless `mayMove` is true.
  */
 export function readHomeSummary(path: string, mayMove = false): HomeSummary | null {
   return tryRead(path, (database) => {
@@ -121,10 +117,7 @@ export function partitionCountIn(home: DatabaseSyncInstance): number | undefined
   return count === undefined ? undefined : Number(count)
 }
 
-/**
- * Returns the identities of the journals that have written to a SQLite file. A journal is the file in which version
- * 0.1.0 stored its state.
- */
+/** Returns the identities of the 0.1.0 journals that have written to a file. */
 export function journalsOf(path: string): string[] {
   return tryRead(path, (database) => [...journalMarkers(database).keys()].map((scope) => scope.slice(0, scope.indexOf('/')))) ?? []
 }

@@ -2,11 +2,11 @@
  * Opens home and the app's other SQLite files. All files are checked before anything is written, so a start that fails
  * these checks changes nothing. Then the node takes over home, and brings each other file up to date with home.
  *
- * Each other file has a row that records its home and its last batch (last-batch-marker.ts). That row determines what
- * happens:
+ * Each other file has a *marker*, which records its home and its last batch (last-batch-marker.ts). The marker
+ * determines what happens:
  * - If the file belongs to this home and is not ahead of it, any missing redo is applied.
- * - If the file is older than the remaining redo, or lacks that row although home lists the file, the start is refused.
- *   The file is an old copy or a different file.
+ * - If the file is older than the remaining redo, or lacks the marker although home lists the file, the start is
+ *   refused. The file is an old copy or a different file.
  * - If the file belongs to another home, the start is refused.
  * - If the file is ahead of home, the start is refused, because home has lost commits.
  */
@@ -46,7 +46,6 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
   readonly app?: string
   readonly dataDir?: string
   readonly home: FileOptions
-  /** The other SQLite files of the app. */
   readonly others: readonly FileOptions[]
   /**
    * The names of the app's databases on servers, or null if the SQLite files are a backup copy that is opened only to
@@ -93,10 +92,7 @@ export async function openSqliteHome(options: SqliteHomeOptions): Promise<Sqlite
   }
 }
 
-/**
- * Converts a storage error to 'disk-full' if the disk is nearly full. SQLite reports various other errors when it has
- * no space for the files that it creates at startup.
- */
+/** SQLite reports various other errors when it has no space for the files that it creates at startup. */
 function asDiskFull(path: string, error: unknown): unknown {
   if (!HeadraceError.is(error) || !['storage-failed', 'data-unreadable'].includes(error.code)) return error
   const { bavail, bsize } = statfsSync(dirname(path))
@@ -131,7 +127,7 @@ async function start(options: SqliteHomeOptions, home: AppFile, others: readonly
     if (secondaries.size > 0) crashPoint('redo.between-files')
     const secondary = new SecondaryFile(file)
     await file.open()
-    // Applying redo updates the file marker (the row that records the file's home and last batch), so migrate that row's table first.
+    // Applying redo updates the marker, so migrate its table first.
     if (file.marker !== null && lacksSteps(file.database, secondaryTables, file.path))
       await file.write(() => runSqliteSteps(file.database, secondaryTables, file.path))
     // Apply the redo before this version of the app changes the schema, because the redo was recorded against the old tables.
@@ -214,7 +210,7 @@ function firstBatchOfCopy(batch: number): number {
   return Math.max(batch + 1, Math.min(Date.now(), 2 ** 42) * 2 ** 10)
 }
 
-/** Applies the redo that a file is missing, and returns the number of batches applied. */
+/** Returns the number of batches applied. */
 async function applyMissingRedo(secondary: SecondaryFile, { redo }: Records): Promise<number> {
   const { name, marker } = secondary.file
   const missing = marker === null ? [] : redo.after(name, marker.batch)
@@ -224,10 +220,7 @@ async function applyMissingRedo(secondary: SecondaryFile, { redo }: Records): Pr
   return missing.length
 }
 
-/**
- * Writes home's current epoch and batch into a SQLite file's marker (the row that records the file's home and last
- * batch), and creates that row if necessary. All of the file's redo must already have been applied.
- */
+/** Writes home's epoch and batch into the file's marker, which is created if necessary. All redo must have been applied. */
 async function claim(file: AppFile, { home, epoch, batch }: FileMarker): Promise<void> {
   await file.write(() => {
     file.database.exec(createIdMarksSql)
@@ -283,8 +276,8 @@ function refuseMismatchedFile({ name, path, marker, exists }: AppFile, home: Fil
 }
 
 /**
- * Refuses a SQLite file that Headrace's first release wrote, if that release's state file (the journal) is missing from
- * the same folder. A new home would not know the ids of the commands that were already applied to the file.
+ * Refuses a SQLite file that version 0.1.0 wrote, if its journal is missing from the same folder. A new home would not
+ * know the ids of the commands that were already applied to the file.
  */
 function refuseWithoutJournal(file: AppFile, dataDir: string | undefined): void {
   const { name, path } = file

@@ -1,15 +1,11 @@
 /**
  * Defines Headrace's tables in a SQLite home and in the app's other SQLite files, as migration steps
  * (`connections/migration-steps.ts`). A change to the format of any text that home stores also needs a step. A change
- * to the file marker (the row that records a file's home and last batch) needs one step for home and one for the other
- * files.
+ * to the file marker (last-batch-marker.ts) needs one step for home and one for the other files.
  */
 import type { Tables, VersionRecord } from '../../connections/migration-steps.ts'
 
-/**
- * The prefix of the `format` column in the file marker (the row that records a SQLite file's home and last batch). The
- * version follows the prefix. wal-check.ts searches WAL pages for this text to recognize Headrace's commits.
- */
+/** Precedes the version in the marker's `format`. wal-check.ts searches WAL pages for it to recognize Headrace's commits. */
 export const markerSignature = 'headrace-mark-'
 
 const markerOfVersion1 = `create table headrace_home (
@@ -78,10 +74,7 @@ create index headrace_follow_up_due on headrace_follow_up (lane, due);
 create unique index headrace_follow_up_name on headrace_follow_up (name) where name is not null;
 create table headrace_follow_up_state (name text primary key not null, value text not null, crc integer not null) without rowid;`
 
-/**
- * The version of Headrace's tables is stored in the file marker, the row that records a SQLite file's home and last
- * batch. A new file gets its version when that row is inserted.
- */
+/** A new file gets its version when its marker is inserted. */
 const versionInMarker: VersionRecord = {
   table: 'headrace_home',
   read: `(select substr(format, ${markerSignature.length + 1}) + 0 from headrace_home)`,
@@ -92,7 +85,7 @@ export const homeTables: Tables = {
   name: 'the tables of home',
   steps: [
     { version: 1, sql: markerOfVersion1 + recordsOfVersion1 },
-    // From version 2 on, new pages of command ids store a longer fingerprint (hash) of each id (records/id-pages.ts).
+    // From version 2 on, new pages of ids store longer fingerprints (records/id-pages.ts).
     { version: 2, sql: `alter table headrace_id_page add column bits integer;${waitingIndexes}` },
     {
       version: 3,

@@ -16,10 +16,7 @@ import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 export interface WalReport {
   /** The number of consecutive valid frames at the start of the WAL. */
   readonly goodFrames: number
-  /**
-   * The index of the first invalid frame of the current WAL, or -1 if the WAL header is invalid. Null if there is no
-   * damage that affects a commit.
-   */
+  /** The index of the first invalid frame, or -1 for an invalid header. Null if no damage affects a commit. */
   readonly badFrame: number | null
   /** The number of commits that the current WAL contains from its first invalid frame onwards. */
   readonly commitsAfter: number
@@ -40,10 +37,7 @@ export const frameHeaderBytes = 24
 /** SQLite's default page size for a new file. */
 const pageBytesDefault = 4096
 
-/**
- * Checks the WAL at `path` for damage. Returns null if the WAL is missing or empty. Commits that follow an invalid
- * frame are counted only if one of their pages contains the text `signature`.
- */
+/** Returns null if the WAL is missing or empty. A commit after an invalid frame counts only if it contains `signature`. */
 export function examineWal(path: string, signature = ''): WalReport | null {
   const first = readWal(path, signature)
   if (!isDamaged(first)) return first
@@ -85,8 +79,7 @@ function examine(file: number, header: Buffer, size: number, signature: string):
   let goodFrames = 0
   let badFrame: number | null = null
   let commitsAfter = 0
-  // Count the commits from the first invalid WAL frame onwards. The commit that contains that frame always counts. A later commit
-  // counts only if Headrace wrote it, and not another program.
+  // The commit that contains the first invalid frame always counts. A later commit counts only if Headrace wrote it.
   let hasSignature = true
   for (let index = 0; headerBytes + (index + 1) * frameBytes <= size; index++) {
     readSync(file, frame, 0, frameBytes, headerBytes + index * frameBytes)

@@ -26,17 +26,13 @@ const manifestPathOf = (home: string): string => `${home}.restore`
 /** Returns true if a restore of this home file has passed its commit point, but has not finished. */
 export const isBeingReplaced = (home: string): boolean => existsSync(manifestPathOf(home))
 
-/**
- * Atomically replaces the app's SQLite files with new files. The caller must hold home's lock, and must have synced the
- * new files to disk.
- */
+/** The caller must hold home's lock, and must have synced the new files to disk. */
 export function replaceFiles(home: string, replacements: readonly Replacement[]): void {
   const manifest = manifestPathOf(home)
   // Store paths relative to home's folder. The next start may see that folder under a different path, for example in a container.
   const toRelative = (path: string): string => relative(dirname(home), path)
   const text = JSON.stringify(replacements.map(({ fresh, path }) => ({ fresh: toRelative(fresh), path: toRelative(path) })))
-  // Give the manifest, which lists the files to replace, to the OS user who owns the new files, because that user may have to
-  // finish the replacement.
+  // Give the manifest to the OS user who owns the new files, because that user may have to finish the replacement.
   writeFile(`${manifest}.new`, text, replacements.at(-1)?.fresh)
   fsyncPath(`${manifest}.new`)
   for (const folder of foldersOf(replacements)) fsyncPath(folder)
@@ -46,7 +42,7 @@ export function replaceFiles(home: string, replacements: readonly Replacement[])
   finishReplacement(home)
 }
 
-/** Finishes a pending replacement of the app's files, if there is one. The caller must hold home's lock. Throws 'data-diverged'. */
+/** Does nothing if no replacement is pending. The caller must hold home's lock. Throws 'data-diverged'. */
 export function finishReplacement(home: string): void {
   const manifest = manifestPathOf(home)
   if (!existsSync(manifest)) return

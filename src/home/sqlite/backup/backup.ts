@@ -35,13 +35,10 @@ import { finishReplacement, isBeingReplaced, fsyncPath } from './atomic-replace.
 import { Snapshot } from './snapshot.ts'
 import { openSqliteHome } from '../start.ts'
 
-/**
- * The file that lists the checksums of a backup's files, in the format of `sha256sum -c`. A folder without this file is
- * not a valid backup.
- */
+/** Lists the checksums in the format of `sha256sum -c`. A folder without this file is not a valid backup. */
 export const sumsFile = 'SHA256SUMS'
 
-/** How long a backup waits for an app that is still starting, in milliseconds. */
+/** How long a backup waits for an app that is still starting. */
 const startWaitMsMax = 10_000
 const startPauseMs = 20
 
@@ -54,7 +51,6 @@ export interface BackupResult {
   readonly queue: string | null
 }
 
-/** A point-in-time snapshot of one SQLite file, with its file marker (the row that records the file's home and last batch). */
 interface FileSnapshot extends FileOptions {
   readonly snapshot: Snapshot
   readonly marker: FileMarker | null
@@ -65,7 +61,6 @@ export interface HomeSnapshots {
   readonly isRunning: boolean
 }
 
-/** Returns the locations of the app's databases, as stored in the given home file. */
 export function locationsOf(home: string): DatabaseLocation[] {
   const reader = openToRead(home)
   try {
@@ -153,8 +148,7 @@ export async function finalizeCopies(copies: readonly FileOptions[], onProgress:
   const home = copies.at(-1) as FileOptions
   const opened = await openSqliteHome({ home, others: copies.slice(0, -1), servers: null, queue: null, outcomeRetentionMs: 0 })
   try {
-    // The backup was taken while this command was being attempted. That is not the command's fault, so the attempt must not count
-    // against it.
+    // The backup was taken during this command's attempt, which must not count against the command.
     if (opened.lastAttempted !== null) await opened.recordKill(opened.lastAttempted.position)
     return await opened.counts()
   } finally {
@@ -176,10 +170,9 @@ function removeWal(path: string): void {
   fsyncPath(path)
 }
 
-/** Takes a snapshot of each of the app's SQLite files. Home's snapshot is last in the list. */
+/** Home's snapshot is last in the list. */
 export async function takeSnapshots(home: string): Promise<HomeSnapshots> {
-  // Each attempt to snapshot the SQLite files checks again whether the app is running, because an app that is starting may be
-  // killed between attempts.
+  // Each attempt checks again whether the app is running, because a starting app may be killed between attempts.
   for (const deadline = performance.now() + startWaitMsMax; performance.now() < deadline; await pause(startPauseMs)) {
     if (isBeingReplaced(home)) finishRestore(home)
     const release = acquireSharedLock(home)
@@ -197,10 +190,7 @@ export async function takeSnapshots(home: string): Promise<HomeSnapshots> {
   )
 }
 
-/**
- * Takes snapshots of all of the app's SQLite files. Returns null if the app was starting meanwhile, because the redo in
- * home then cannot bring the other files up to date.
- */
+/** Returns null if the app was starting meanwhile, because the redo in home then cannot bring the other files up to date. */
 function trySnapshots(home: string, isRunning: boolean): FileSnapshot[] | null {
   const snapshots: FileSnapshot[] = []
   let isConsistent = false
@@ -237,7 +227,7 @@ function snapshotFile(file: FileOptions, isRunning: boolean): FileSnapshot {
   }
 }
 
-/** Finishes an interrupted restore. Does nothing if another process holds home's lock, because that process finishes the restore. */
+/** Does nothing if another process holds home's lock, because that process finishes the interrupted restore. */
 function finishRestore(home: string): void {
   let release: (() => void) | undefined
   try {
@@ -250,7 +240,7 @@ function finishRestore(home: string): void {
   }
 }
 
-/** Computes the SHA-256 checksums of the backup files, and returns the content of the checksum file (`sumsFile`). */
+/** Returns the content of `sumsFile`. */
 async function sumsOf(copies: readonly FileOptions[], isRunning: boolean, onProgress: OnProgress): Promise<string> {
   const [throttle, yieldToLoop] = [createThrottle(isRunning), createThrottle(false)]
   const sizes = copies.map(({ path }) => statSync(path).size)

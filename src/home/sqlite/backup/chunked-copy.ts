@@ -10,15 +10,12 @@ import { pause } from '../../../std/async/backoff.ts'
 import { createFile } from '../../../std/os/private-files.ts'
 import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
 
-/**
- * The number of bytes that are written between two syncs. A commit of a running app may have to wait for this much
- * data. If no app is running, fewer syncs make the copy faster.
- */
+/** A commit of a running app may have to wait for this much data. If no app is running, fewer syncs make the copy faster. */
 const unsyncedBytesMax = { besideApp: chunkBytes, alone: 16 * chunkBytes } as const
 const pauseMsMax = 100
 
 export interface Chunk {
-  /** The chunk's offset in the file, in bytes. */
+  /** The chunk's offset in the file. */
   readonly at: number
   readonly bytes: Uint8Array
 }

@@ -6,12 +6,11 @@
 import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
-/** The number of bytes that are read at once. */
 export const chunkBytes = 1024 ** 2
-/** The size of one direct I/O request, in bytes. A commit of the app can wait behind several of these requests. */
+/** The size of one direct I/O request. A commit of the app can wait behind several of these requests. */
 const stepBytes = chunkBytes / 4
 
-/** Allocates a buffer for one chunk. Direct I/O needs page-aligned memory, and a resizable `ArrayBuffer` is page-aligned. */
+/** Direct I/O needs page-aligned memory, and a resizable `ArrayBuffer` is page-aligned. */
 export const newChunk = (): Buffer => Buffer.from(new ArrayBuffer(chunkBytes, { maxByteLength: chunkBytes }), 0, chunkBytes)
 
 /** The common signature of `readSync` and `writeSync`. */
@@ -73,10 +72,7 @@ export class DirectIoFile {
   }
 }
 
-/**
- * Reopens the descriptor's file with `O_DIRECT`, even if another file has since replaced it at its path. Returns null
- * if direct I/O is not available.
- */
+/** Reopens the descriptor's file with `O_DIRECT`, even if its path has another file by now. Null without direct I/O. */
 function openUncached(descriptor: number, mode: 'read' | 'write'): number | null {
   if (process.platform !== 'linux') return null
   try {

@@ -21,7 +21,7 @@ import { type BackupResult, type CopiedCounts, copySnapshots, createAtomically, 
 import type { OnProgress } from './progress.ts'
 import { corruptBackupError, filesOfCopy, partitionCountOfCopy, type RestoredFile, restoreApp } from './restore.ts'
 
-/** The maximum time to wait until every partition has finished its batch, in milliseconds. */
+/** The maximum time to wait until every partition has finished its batch. */
 const blockMsMax = 5_000
 
 /** Like `copyApp`. `homes` are the homes of all partitions, in order. */

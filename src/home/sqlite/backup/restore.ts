@@ -124,10 +124,7 @@ export async function restoreApp(
   }
 }
 
-/**
- * Throws 'data-in-use' if another program has the file open. For example, the app may be running on this file with a
- * home in a different folder.
- */
+/** Throws 'data-in-use' if another program has the file open, such as an app whose home is in a different folder. */
 function refuseOpen(path: string): void {
   if (!existsSync(path)) return
   let database: DatabaseSyncInstance | null = null

@@ -21,17 +21,11 @@ import { newChunk, DirectIoFile, chunkBytes } from './direct-io-file.ts'
 import type { Chunk } from './chunked-copy.ts'
 import { frameHeaderBytes, headerBytes } from '../wal-check.ts'
 
-/** How long to wait for another program that holds an exclusive lock on the file, in milliseconds. */
+/** How long to wait for another program that holds an exclusive lock on the file. */
 const busyMs = 1_000
-/**
- * The maximum number of attempts to begin the snapshot's read transaction at a moment when no other process commits. An
- * attempt takes a few microseconds.
- */
+/** The read transaction must begin at a moment when no other process commits. An attempt takes a few microseconds. */
 const beginAttemptsMax = 10_000
-/**
- * The number of checkpoints to run in a row. Each checkpoint misses the commits that happen while it runs, and this
- * remainder shrinks each time.
- */
+/** Each checkpoint misses the commits that happen while it runs, and this remainder shrinks with each one in a row. */
 const checkpointsMax = 3
 
 export class Snapshot {
@@ -65,12 +59,12 @@ export class Snapshot {
     }
   }
 
-  /** An upper bound on the total size of the snapshot's chunks, in bytes. */
+  /** An upper bound on the total size of the snapshot's chunks. */
   get bytes(): number {
     return (this.#pages + this.#frames) * this.#pageBytes
   }
 
-  /** Yields chunks that reproduce the snapshot if they are written in this order. Each chunk is valid only until the next chunk is read. */
+  /** The chunks reproduce the snapshot if they are written in this order. Each is valid only until the next is read. */
   *chunks(): Generator<Chunk> {
     const size = this.#pages * this.#pageBytes
     const buffer = newChunk()
@@ -99,8 +93,7 @@ export class Snapshot {
       this.reader.exec('rollback')
       for (let checkpoints = 0; checkpoints < checkpointsMax; checkpoints++) writer.exec('pragma wal_checkpoint(passive)')
     } catch (error) {
-      // Ignore a full disk. The copy is complete, and a full disk makes a backup even more important. The app checkpoints its WAL
-      // once there is space.
+      // The copy is complete, and a full disk makes it even more important. The app checkpoints its WAL once there is space.
       if (!isDiskFull(error)) throw error
     } finally {
       writer.close()
@@ -108,7 +101,7 @@ export class Snapshot {
   }
 
   close(): void {
-    // End the read transaction explicitly. The driver holds a closed connection open as long as any of its prepared statements exists.
+    // The driver holds a closed connection open as long as any of its statements exists, so end the transaction explicitly.
     if (this.reader.isOpen && this.reader.isTransaction) this.reader.exec('rollback')
     if (this.reader.isOpen) this.reader.close()
     for (const file of this.#opened.splice(0)) file.close()

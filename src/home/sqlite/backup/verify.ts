@@ -21,10 +21,7 @@ import { chunkBytes } from './direct-io-file.ts'
 import type { Throttle } from './chunked-copy.ts'
 import type { OnProgress } from './progress.ts'
 
-/**
- * If home has at most this many rows of outcomes, SQLite checks the whole file. Only a check of the whole file detects
- * a page that two tables use.
- */
+/** With at most this many rows of outcomes, SQLite checks the whole file. Only that detects a page that two tables use. */
 export const fullCheckRowsMax = 20_000
 /** The fixed cost of checking one row, expressed as an equivalent number of bytes of text. */
 const rowBytes = 1_024
@@ -38,7 +35,7 @@ const selectRowRange = `select min(n) as first, max(n) as last from (
   union all select ? union all select max(last) from headrace_id_page)`
 const oldestPage = 'select last, ids from headrace_id_page order by last limit 1'
 
-/** Verifies the copied files. Home must be the last entry of `copies`. Throws 'data-corrupt'. */
+/** Home must be the last entry of `copies`. Throws 'data-corrupt'. */
 export async function verifyCopies(copies: readonly FileOptions[], throttle: Throttle, onProgress: OnProgress): Promise<void> {
   const home = copies.at(-1) as FileOptions
   const reader = openImmutable(home.path)
@@ -60,10 +57,7 @@ export async function verifyCopies(copies: readonly FileOptions[], throttle: Thr
   for (const [index, damage] of damages.entries()) if (damage !== null) throw damagedCopy(copies[index] as FileOptions, damage)
 }
 
-/**
- * Verifies the checksum of every row of outcomes in the backup of home, and returns the number of rows. Progress is
- * reported as if these rows made up the whole file.
- */
+/** Verifies every row's checksum, and returns the number of rows. Reports progress as if these rows were the whole file. */
 async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, throttle: Throttle, onProgress: OnProgress): Promise<number> {
   const page = reader.prepare(oldestPage).get() as { last: number; ids: Uint8Array } | undefined
   const { first, last } = reader.prepare(selectRowRange).get(page === undefined ? null : firstRowOf(page)) as {

@@ -2,10 +2,7 @@
 import { crc32 } from 'node:zlib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 
-/**
- * Returns the stored form of a value: its JSON text and the checksum of that text. `seed` identifies the row, so that
- * the checksum is valid only in that row.
- */
+/** Returns the JSON text and its checksum. `seed` identifies the row, so that the checksum is valid only in that row. */
 export function withChecksum(value: unknown, seed = 0): [text: string, crc: number] {
   const text = JSON.stringify(value)
   return [text, crc32(text, seed >>> 0)]
@@ -13,10 +10,7 @@ export function withChecksum(value: unknown, seed = 0): [text: string, crc: numb
 
 export const isChecksumValid = (text: string, crc: number, seed: number): boolean => crc32(text, seed >>> 0) === crc
 
-/**
- * Verifies and parses a text that `withChecksum` produced. Throws 'data-corrupt' if the checksum is wrong. `what` names
- * the value in the error message.
- */
+/** Reverses `withChecksum`. Throws 'data-corrupt' if the checksum is wrong. `what` names the value in the message. */
 export function parseChecked<T>(
   file: { readonly name: string; readonly path: string },
   what: string,
@@ -28,10 +22,7 @@ export function parseChecked<T>(
   return JSON.parse(text) as T
 }
 
-/**
- * Creates the 'data-corrupt' error for a damaged file. If SQLite detected the damage, pass its error as `sqliteCause`
- * to preserve its details and cause.
- */
+/** If SQLite detected the damage, pass its error as `sqliteCause` to preserve its details and cause. */
 export function corruptFileError(
   { name, path }: { readonly name: string; readonly path: string },
   why: string,

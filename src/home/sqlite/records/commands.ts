@@ -17,7 +17,7 @@ interface CommandRow {
   readonly crc: number
 }
 
-/** At startup, commands are read in pages of `pageRows` rows. A command that is larger than `pagedBytesMax` is read separately. */
+/** At startup, commands are read in pages. A command that is larger than `pagedBytesMax` is read separately. */
 const pageRows = 500
 const pagedBytesMax = 16 * 1024
 
@@ -67,7 +67,7 @@ export class Commands {
     })
   }
 
-  /** Deletes the commands at these positions from home, and returns the commands that existed. */
+  /** Returns the commands that existed. */
   remove(positions: readonly number[]): { readonly entry: Entry; readonly parked: number }[] {
     if (positions.length === 0 || this.waiting === 0) return []
     const rows = this.#file
@@ -180,10 +180,7 @@ export class Commands {
   }
 }
 
-/**
- * Computes the seed for the checksum of a stored command (the `entry` column) from the row's other columns, so that the
- * checksum also covers those columns.
- */
+/** The seed makes the checksum of the `entry` column cover the row's other columns too. */
 function checksumSeedOf({ position, key, parked }: Pick<CommandRow, 'position' | 'key' | 'parked'>): number {
   return crc32(`${position} ${parked} ${key}`)
 }

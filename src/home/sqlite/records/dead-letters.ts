@@ -66,17 +66,13 @@ export class DeadLetters {
     })
   }
 
-  /** Returns the dead letters that block any of these keys. */
   blocking(keys: readonly string[]): Pick<DeadLetter, 'position' | 'key'>[] {
     return this.#file
       .statement('select position, key from headrace_dead_letter where blocks = 1 and key in (select value from json_each(?))')
       .all(JSON.stringify(keys)) as Pick<DeadLetter, 'position' | 'key'>[]
   }
 
-  /**
-   * Counts the dead letters up to and including the one at which their total size reaches `bytesMax`. `octet_length`
-   * returns a size without reading the text.
-   */
+  /** Includes the dead letter with which the total reaches `bytesMax`. `octet_length` does not read the text. */
   #countWithin(after: number, limit: number, bytesMax: number): number {
     const rows = this.#file
       .statement('select octet_length(letter) as bytes from headrace_dead_letter where position > ? order by position limit ?')

@@ -9,10 +9,10 @@ const isDead = isDeadEventSql('event')
 
 export class Events {
   readonly #file: AppFile
-  /** `size` counts the events that wait to be published, and `deadSize` counts the events that were set aside as dead events. */
+  /** `size` counts the events that wait to be published, and `deadSize` the dead events. */
   size: number
   deadSize: number
-  /** The highest event number assigned so far. It is tracked here because SQLite would reuse the number after that event is deleted. */
+  /** The highest event number so far. SQLite would reuse the number after that event is deleted. */
   #last: number
 
   constructor(file: AppFile) {

@@ -12,22 +12,19 @@ const empty = 0
 const removed = -1
 const noRows: readonly number[] = []
 
-/** The high bits of an id's hash select a shard of the hash table, and the low bits select the slot in that shard. */
+/** The high bits of a hash select the shard, and the low bits select the slot. */
 const shardBits = 8
 const slotsMin = 16
 
 export class IdIndex {
   readonly #shards = Array.from({ length: 2 ** shardBits }, () => new Shard())
 
-  /**
-   * Adds the row number of a waiting command to the index, under the hash of the command's id. `hash` must be an
-   * unsigned 32-bit integer.
-   */
+  /** `hash` must be an unsigned 32-bit integer. */
   add(hash: number, row: number): void {
     this.#shardOf(hash).add(hash, row)
   }
 
-  /** Returns the row numbers of all waiting commands whose ids have this hash. Usually there is at most one. */
+  /** Usually returns at most one row. */
   find(hash: number): readonly number[] {
     return this.#shardOf(hash).find(hash)
   }
@@ -43,10 +40,10 @@ export class IdIndex {
 
 class Shard {
   #hashes = new Uint32Array(slotsMin)
-  /** The row number in each slot of the hash table. Row numbers start at 1. */
+  /** The row number in each slot. Row numbers start at 1. */
   #rows = new Float64Array(slotsMin)
   #live = 0
-  /** The number of hash table slots that are not empty: live entries, plus tombstones of removed entries. */
+  /** The number of live entries, plus the tombstones of removed entries. */
   #used = 0
 
   add(hash: number, row: number): void {

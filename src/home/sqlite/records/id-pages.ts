@@ -6,27 +6,24 @@
  * the last page form the *tail*. The index (`../../fingerprint-index.ts`) maps a fingerprint to a *place*, which is the
  * number of a page or of the tail. That page or the tail then has the row number. At startup, the index is built from
  * the pages, without reading the outcomes that they refer to.
+ *
+ * Times are on a clock that runs only while home is open.
  */
 import { crc32 } from 'node:zlib'
 import { FingerprintIndex, type BulkLoad } from '../../fingerprint-index.ts'
 import { corruptFileError } from './checksum.ts'
 import type { AppFile } from '../app-file.ts'
 
-/** Command ids are written to disk as one page once this many have accumulated in memory. */
 const idsPerPage = 4_096
 const bytesPerId = 8
-/**
- * Outcomes expire together with the index page that lists their ids, so a page that fills slowly delays their expiry. A
- * page is written before it is full if that delay would exceed this fraction of the retention time.
- */
+/** Outcomes expire with their page, so the tail is written early if it would delay them by this share of the retention time. */
 const overdueShareMax = 1 / 4
 const rowMask = 2 ** 24 - 1
 
 /**
- * A stored page with the fingerprints (40-bit hashes) of command ids. `ids` has two 32-bit words per id. The first word
- * is the low 32 bits of the id's fingerprint. The second word has the high 8 bits of the fingerprint, and 24 bits for
- * the distance from the id's outcome row to the row number `last`. A page of version 1 has no `bits`, and its
- * fingerprints lack the high 8 bits.
+ * `ids` has two 32-bit words per id. The first word is the low 32 bits of the id's fingerprint. The second word has the
+ * high 8 bits of the fingerprint, and 24 bits for the distance from the id's outcome row to the row number `last`. A
+ * page of version 1 has no `bits`, and its fingerprints lack the high 8 bits.
  */
 interface PageRow {
   readonly last: number
@@ -42,7 +39,7 @@ const wordsOf = ({ ids }: Pick<PageRow, 'ids'>): Uint32Array => new Uint32Array(
 const fingerprintAt = (words: Uint32Array, at: number): number => (words[at] as number) + ((words[at + 1] as number) >>> 24) * 2 ** 32
 const rowAt = (words: Uint32Array, at: number, last: number): number => last - ((words[at + 1] as number) & rowMask)
 
-/** Returns the number of the outcome row that holds the first command id in a stored page of ids. */
+/** Returns the number of the outcome row that holds the page's first id. */
 export const firstRowOf = (page: Pick<PageRow, 'last' | 'ids'>): number => rowAt(wordsOf(page), 0, page.last)
 
 function addTo(load: BulkLoad, words: Uint32Array, place: number): void {
@@ -53,39 +50,23 @@ export class IdPages {
   readonly #file: AppFile
   readonly #index: FingerprintIndex | null
   /**
-   * One entry for each page (a stored block of id hashes): the last row of the outcome table that the page covers.
-   *
-   * The in-memory index maps hashes of ids to page numbers. The first page in this list has the number `#dropped`,
-   * which counts the pages that have been deleted. The ids that are not yet in a page are indexed under the number that
-   * follows the last page.
+   * The last outcome row of each page. The first page has the place `#dropped`, and the tail has the place after the
+   * last page.
    */
   readonly #lastRows: number[] = []
   #dropped = 0
-  /**
-   * The stored pages of id fingerprints (short hashes of command ids) with a page number below this value are in the
-   * format of version 1, which has shorter fingerprints.
-   */
+  /** The pages below this place have the shorter fingerprints of version 1. */
   #version1Until = 0
-  /**
-   * The command ids that are not yet written to a page on disk, as a flat list of pairs: the id's fingerprint (a short
-   * hash), and the row number of its outcome.
-   */
+  /** A flat list of pairs: an id's fingerprint, and the row number of its outcome. */
   #tail: number[] = []
-  /**
-   * The commit times of the oldest and the newest of the command ids that are not yet written to a page of ids on disk.
-   * Both times are on a clock that runs only while home is open.
-   */
+  /** The commit times of the oldest and the newest id in the tail. */
   #tailOpenMs = 0
   #lastOpenMs = 0
   #size = 0
-  /** The first outcome row number in the oldest stored page of command ids. Null if there are no pages. */
+  /** The first row of the oldest page. Null if there are no pages. */
   #first: number | null = null
 
-  /**
-   * Reads and verifies all stored pages of ids, each of which lists the hashes and row numbers of a few thousand
-   * command ids. If `isIndexed` is false, no in-memory index is built, and ids cannot be looked up. Throws
-   * 'data-corrupt'.
-   */
+  /** Reads and verifies all pages. If `isIndexed` is false, ids cannot be looked up. Throws 'data-corrupt'. */
   constructor(file: AppFile, isIndexed: boolean) {
     this.#file = file
     this.#index = isIndexed ? new FingerprintIndex() : null
@@ -109,15 +90,12 @@ export class IdPages {
     return this.#size
   }
 
-  /** The number of the last outcome row whose command ids have been written to the on-disk id index. Null if that index has no pages. */
+  /** The last row that a page covers. Null if there are no pages. */
   get last(): number | null {
     return this.#lastRows.at(-1) ?? null
   }
 
-  /**
-   * Adds committed command ids to the index, and to the in-memory list of ids that are not yet written to a page on
-   * disk. `pairs` has the fingerprint and the row number of each id, in row order.
-   */
+  /** Adds committed ids to the index and the tail. `pairs` has the fingerprint and the row number of each id, in row order. */
   addToTail(pairs: readonly number[], openMs: number): void {
     if (this.#tail.length === 0) this.#tailOpenMs = openMs
     this.#lastOpenMs = openMs
@@ -129,19 +107,13 @@ export class IdPages {
     this.#size += pairs.length / 2
   }
 
-  /**
-   * Adds command ids to the in-memory index when the open transaction commits. Also writes the ids that are only in
-   * memory to an index page on disk, if there are enough of them to fill one.
-   */
+  /** Adds the ids to the index when the open transaction commits. Also writes the tail as a page, if it fills one. */
   insert(pairs: readonly number[], openMs: number): void {
     this.#file.afterCommit(() => this.addToTail(pairs, openMs))
     if (this.#tail.length + pairs.length >= idsPerPage * 2) this.#writePage([...this.#tail, ...pairs], openMs)
   }
 
-  /**
-   * Returns the numbers of the outcome rows that contain a command id with one of these fingerprints (short hashes), in
-   * ascending order. Throws 'data-corrupt'.
-   */
+  /** Returns the numbers of the rows that have one of these fingerprints, in ascending order. Throws 'data-corrupt'. */
   rowsOf(fingerprints: readonly number[]): number[] {
     const index = this.#index as FingerprintIndex
     const byPlace = new Map<number, Set<number>>()
@@ -156,8 +128,7 @@ export class IdPages {
     const rows = new Set<number>()
     for (const [place, wanted] of byPlace) {
       const last = this.#lastRows[place - this.#dropped]
-      // Filter by the low 10 bits of each fingerprint first. `Set` lookups are slow for numbers beyond 32 bits, and only a few of
-      // the scanned ids match.
+      // Filter by the low 10 bits first. `Set` lookups are slow for numbers beyond 32 bits, and only a few ids match.
       const prefilter = new Uint8Array(1_024)
       for (const fingerprint of wanted) prefilter[fingerprint & 1_023] = 1
       if (last === undefined) {
@@ -173,26 +144,17 @@ export class IdPages {
     return [...rows].sort((a, b) => a - b)
   }
 
-  /**
-   * Command ids are written to the on-disk id index in pages. Returns true if the unwritten ids are too old to wait
-   * until they fill a page. Their outcomes would otherwise be stored much longer than the retention period.
-   */
+  /** Returns true if the tail cannot wait until it fills a page, because its outcomes would far outlast the retention period. */
   isTailOverdue(openMs: number, retentionMs: number): boolean {
     return this.#tail.length > 0 && openMs - this.#tailOpenMs >= retentionMs * overdueShareMax
   }
 
-  /**
-   * Writes a new page of the id index to disk, even if the page is not full. The page lists the command ids that no
-   * stored page contains yet.
-   */
+  /** Writes the tail as a page, even if the page is not full. */
   flushTail(): void {
     if (this.#tail.length > 0) this.#writePage(this.#tail, this.#lastOpenMs)
   }
 
-  /**
-   * Returns the range of outcome rows that the oldest stored page of command ids covers. Returns null unless that page
-   * was written at or before `openMsMax`, a time on a clock that runs only while home is open.
-   */
+  /** Returns the range of rows that the oldest page covers, or null unless it was written at or before `openMsMax`. */
   oldest(openMsMax: number): { readonly first: number; readonly last: number } | null {
     const [last] = this.#lastRows
     const isOld =
@@ -201,9 +163,8 @@ export class IdPages {
   }
 
   /**
-   * Removes command ids from the oldest page of the on-disk id index, and returns how many were removed. Only the ids
-   * of the outcome rows up to and including `row` are removed. The ids stay in the in-memory index until the whole page
-   * is deleted.
+   * Removes the ids of the rows up to and including `row` from the oldest page, and returns their number. They stay in
+   * the index until the whole page is deleted.
    */
   dropUpTo(row: number): number {
     const page = this.#read(this.#lastRows[0] as number)
@@ -223,7 +184,6 @@ export class IdPages {
     return count
   }
 
-  /** Frees some of the index memory that deleted ids still occupy. */
   compact(): void {
     this.#index?.compact()
   }

@@ -45,7 +45,6 @@ export class Outcomes {
   readonly pages: IdPages
   readonly #file: AppFile
   readonly #fingerprintOf: (id: string) => number
-  /** The number of the next row to be written to the table of outcomes. */
   #next: number
   #batchBytes = 0
 
@@ -92,7 +91,7 @@ export class Outcomes {
     })
   }
 
-  /** Returns the stored outcomes of these ids. Ids without an outcome are omitted. Throws 'data-corrupt'. */
+  /** Ids without an outcome are omitted. Throws 'data-corrupt'. */
   find(ids: readonly string[]): Map<string, StoredOutcome> {
     const found = new Map<string, StoredOutcome>()
     const rows = this.#rowsOf(ids)
@@ -107,8 +106,7 @@ export class Outcomes {
   delete(ids: readonly string[]): void {
     const deleted = new Set(ids)
     for (const n of this.#rowsOf(ids)) {
-      // One table row stores several outcomes. Leave the deleted outcome's id in its row, so that the row's number of entries
-      // still matches the index of command ids (id-pages.ts).
+      // Leave the deleted outcome's id in its row, so that the row's number of entries still matches its page.
       const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
       this.#file.statement('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }
@@ -116,7 +114,7 @@ export class Outcomes {
 
   /**
    * Deletes some outcome rows from the start of the given range, and returns the number of outcomes that were removed.
-   * The range must be the rows of the oldest page in the on-disk index of command ids.
+   * The range must be the rows of the oldest page.
    *
    * A failed outcome is kept, by appending it again, if `stays` returns true for its command's position. If `stays` is
    * null, no outcome is retained, and the rows are not read.

@@ -27,10 +27,7 @@ export class Records {
   readonly decisions: DecisionTable
   readonly #file: AppFile
 
-  /**
-   * Loads the in-memory state from the file. If `findsOutcomes` is false, as for a backup copy, the large index of ids
-   * is not built. Throws 'data-corrupt'.
-   */
+  /** If `findsOutcomes` is false, as for a backup copy, the large index of ids is not built. Throws 'data-corrupt'. */
   constructor(file: AppFile, { home, openMs }: FileMarker, findsOutcomes = true) {
     this.#file = file
     this.commands = new Commands(file, home)
@@ -77,10 +74,7 @@ export class Records {
     this.#park(this.commands.remove(positions).map(({ entry }) => ({ ...entry, suspect: true })))
   }
 
-  /**
-   * Adds the given deltas, which may be negative, to two counts of a parked command: its attempts, and the times that
-   * the owner process was killed externally while the command ran alone.
-   */
+  /** Adds these deltas, which may be negative, to the counts of a parked command. */
   adjustAttempts(position: number, attempts: number, kills: number): void {
     this.#park(
       this.commands
@@ -108,7 +102,7 @@ export class Records {
     return results
   }
 
-  /** Deletes a dead letter. Returns true if this dead letter alone was blocking its key, so that the key's commands can resume. */
+  /** Returns true if this dead letter alone was blocking its key, so that the key's commands can resume. */
   drop({ position, key, blocks, followUp }: DeadLetter): boolean {
     this.dead.delete(position)
     if (followUp !== undefined) this.followUps.change({ deleteNumbers: [followUp.number], deleteNames: [], insert: [] })
@@ -118,18 +112,12 @@ export class Records {
     return true
   }
 
-  /**
-   * Deletes some outcomes in the expired row range `due`, if there is one, and returns their number. The outcomes of
-   * dead letters are retained.
-   */
+  /** Deletes some outcomes in the expired rows `due`, and returns their number. The outcomes of dead letters are retained. */
   dropSome(due: { readonly first: number; readonly last: number } | null, openMs: number): number {
     return due === null ? 0 : this.outcomes.dropSome(due, this.dead.size === 0 ? null : (position) => this.dead.has(position), openMs)
   }
 
-  /**
-   * Stores a transaction's decision. The first decision wins, and recovery may already have stored one. In that case,
-   * throws 'transaction-aborted'.
-   */
+  /** The first decision wins. Throws 'transaction-aborted' if recovery has already stored one. */
   decide(decision: Decision): Decision {
     if (this.decisions.find(decision.gid) !== null) throw new HeadraceError('transaction-aborted')
     this.decisions.insert(decision)

@@ -27,7 +27,7 @@ export interface TableChanges {
 const marker = { table: 0x54, insert: 18, update: 23, delete: 9 }
 const type = { undefined: 0, integer: 1, real: 2, text: 3, blob: 4, null: 5 }
 
-/** Parses a changeset into the changes of each table. Throws 'data-corrupt' if the changeset is malformed. */
+/** Throws 'data-corrupt' if the changeset is malformed. */
 export function readChangeset(changeset: Uint8Array): TableChanges[] {
   const reader = new Reader(changeset)
   const tables: TableChanges[] = []
@@ -48,10 +48,7 @@ export function readChangeset(changeset: Uint8Array): TableChanges[] {
   return tables
 }
 
-/**
- * Returns the changeset with `rows` appended as inserts into `table`. The table has two columns: a name, which is the
- * primary key, and a blob.
- */
+/** Appends `rows` as inserts into `table`, which has two columns: a name, which is the primary key, and a blob. */
 export function withInserts(changeset: Uint8Array, table: string, rows: ReadonlyMap<string, Uint8Array>): Uint8Array {
   if (rows.size === 0) return changeset
   const parts = [changeset, Buffer.of(marker.table, 2, 1, 0), Buffer.from(`${table}\0`)]
@@ -62,13 +59,13 @@ export function withInserts(changeset: Uint8Array, table: string, rows: Readonly
   return Buffer.concat(parts)
 }
 
-/** Returns the rows (each a name and a blob) that `withInserts` has appended to a SQLite changeset as inserts into `table`. */
+/** Returns the rows that `withInserts` has appended. */
 export function insertsIn(tables: readonly TableChanges[], table: string): Map<string, Buffer> {
   const rows = (tables.find((each) => each.table === table)?.changes ?? []).map(({ after }) => after as [{ text: Buffer }, Buffer])
   return new Map(rows.map(([{ text }, blob]) => [text.toString(), blob]))
 }
 
-/** Encodes a variable-length integer: seven bits per byte, most significant first. The top bit is set in every byte except the last. */
+/** Seven bits per byte, most significant first. The top bit is set in every byte except the last. */
 function varint(length: number): number[] {
   const bytes = [length & 0x7f]
   for (let rest = length >>> 7; rest > 0; rest >>>= 7) bytes.unshift((rest & 0x7f) | 0x80)

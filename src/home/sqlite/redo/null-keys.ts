@@ -20,10 +20,7 @@ interface Note {
   readonly comes: 0 | 1
 }
 
-/**
- * Selects the tables whose primary key can contain null. An `integer primary key`, which has no separate index, is
- * excluded, because SQLite replaces null in such a key with the next number.
- */
+/** Excludes an `integer primary key`, which has no separate index, because SQLite replaces its null with the next number. */
 const keysWithNull = `
   select t.name, json_group_array(c.name) as columns from pragma_table_list as t, pragma_table_info(t.name) as c
   where t.schema = 'main' and t.type = 'table' and c.pk > 0 and c."notnull" = 0
@@ -38,10 +35,7 @@ export class NullKeyGuard {
     this.#file = file
   }
 
-  /**
-   * Creates the temporary triggers that detect null primary keys in the current tables. The caller must have dropped
-   * the old triggers, and must have no transaction open.
-   */
+  /** Creates the triggers for the current tables. The old triggers must have been dropped, and no transaction may be open. */
   watch(): void {
     const { database } = this.#file
     this.#columns = tablesIn(database)
@@ -49,10 +43,7 @@ export class NullKeyGuard {
     for (const [index, [name, columns]] of [...this.#columns].entries()) database.exec(triggersOf(index, name, columns))
   }
 
-  /**
-   * Throws 'table-without-key' if the open transaction has left a new row with null in its primary key, or has changed
-   * or deleted an existing row with such a key.
-   */
+  /** Throws 'table-without-key' if the transaction has left a new row with a null key, or changed or deleted an existing one. */
   check(): void {
     if (this.#columns.size === 0) return
     const notes = this.#file.statement('select name, row, comes from headrace_keyless order by rowid').all() as unknown as Note[]

@@ -15,7 +15,7 @@ export interface Redo {
 
 export class RedoLog {
   readonly #file: AppFile
-  /** The names of the databases that had redo when home was opened. The current version of the app may no longer declare all of them. */
+  /** The databases that had redo when home was opened. The current version of the app may no longer declare all of them. */
   readonly #namesAtOpen: readonly string[]
   bytes: number
 
@@ -44,19 +44,13 @@ export class RedoLog {
     return rows
   }
 
-  /**
-   * Returns the number of the batch that a SQLite file must already contain, because the redo up to that batch has been
-   * deleted. Returns null if home has no record of the file.
-   */
+  /** Returns the batch that a file must contain, because its redo up to there is deleted. Null if home does not know the file. */
   requiredBatch(name: string): number | null {
     const row = this.#file.statement('select has from headrace_member where name = ?').get(name) as { has: number } | undefined
     return row?.has ?? null
   }
 
-  /**
-   * Deletes the redo of the files in `batches`. Each of these files must be synced to disk up to its given batch. The
-   * redo of any other file is retained until that file is used again.
-   */
+  /** Each file in `batches` must be synced up to its batch. The redo of any other file is retained until it is used again. */
   drop(batches: ReadonlyMap<string, number>): void {
     for (const [name, batch] of batches)
       this.#file

@@ -17,10 +17,7 @@ export interface StoredTable {
   /** The columns that are not generated, in the order of the table. */
   readonly columns: readonly string[]
   readonly keys: readonly string[]
-  /**
-   * A name that refers to the table's rowid. Null if the table has no rowid separate from its primary key, or if
-   * columns use all three names of the rowid.
-   */
+  /** A name for the rowid. Null if the table has none separate from its primary key, or if columns use all three names. */
   readonly rowid: string | null
 }
 
@@ -39,7 +36,7 @@ export function literal(text: string): string {
 const separateRowid = `
   select 1 from pragma_table_list(?1) as t, pragma_index_list(?1, 'main') as i where t.schema = 'main' and not t.wr and i.origin = 'pk'`
 
-/** Reads the structure of a table. If the table does not exist, the result has no columns. */
+/** If the table does not exist, the result has no columns. */
 export function storedTable(prepare: Prepare, name: string): StoredTable {
   type Column = { name: string; pk: number; hidden: number }
   const all = prepare("select name, pk, hidden from pragma_table_xinfo(?, 'main')").all(name) as Column[]
@@ -54,10 +51,7 @@ export function storedTable(prepare: Prepare, name: string): StoredTable {
   }
 }
 
-/**
- * A temporary table that holds copies of rows from one of the file's tables. Its columns have no type affinity, so
- * SQLite converts no values.
- */
+/** A temporary table with copies of a table's rows. Its columns have no type affinity, so SQLite converts no values. */
 export class RowStash {
   readonly #prepare: Prepare
   readonly #table: StoredTable
@@ -73,20 +67,14 @@ export class RowStash {
     prepare(`create table if not exists ${this.#name} (row, ${this.#columns})`).run()
   }
 
-  /**
-   * Returns a statement that copies rows into the temporary table. `from` is the SQL that follows FROM, and must use
-   * the alias `t` for the source table.
-   */
+  /** Returns a statement that stashes rows. `from` is the SQL that follows FROM, and must call the source table `t`. */
   copy(from: string, { rowid, values }: { readonly rowid?: string; readonly values?: readonly string[] } = {}): StatementSyncInstance {
     const table = this.#table
     const row = rowid ?? (table.rowid === null ? 'null' : `t.${table.rowid}`)
     return this.#prepare(`insert into ${this.#name} select ${row}, ${values ?? table.columns.map((column) => `t.${column}`)} from ${from}`)
   }
 
-  /**
-   * Moves the rows that were stashed in the temporary table back into the original table. A row gets a new rowid only
-   * if another program has used the row's old rowid.
-   */
+  /** Moves the stashed rows back. A row gets a new rowid only if another program has used its old one. */
   restore(onConflict: 'abort' | 'ignore'): void {
     const { target, columns, rowid } = this.#table
     const statements =

@@ -14,10 +14,7 @@ import { type Prepare, RowStash, storedTable } from './replay-table-metadata.ts'
 
 type Parameter = null | string | number | bigint | Uint8Array
 
-/**
- * Applies recorded row changes (redo) to a SQLite file. Returns false, and changes nothing, if the file does not
- * contain the rows that the changes were originally made to.
- */
+/** Returns false, and changes nothing, if the file does not contain the rows that the changes were originally made to. */
 export function replay(prepare: Prepare, tables: readonly TableChanges[]): boolean {
   prepare('savepoint headrace_replay').run()
   const fits = unlessViolated(() => tables.every((changes) => replayTable(prepare, changes)))
@@ -26,10 +23,7 @@ export function replay(prepare: Prepare, tables: readonly TableChanges[]): boole
   return fits
 }
 
-/**
- * Applies the changes of one table, using SQL statements that depend only on the table. The number of distinct
- * statements must stay small, because the driver frees none of them before the next turn of the event loop.
- */
+/** The SQL must depend only on the table, because the driver frees no statement before the next turn of the event loop. */
 function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableChanges): boolean {
   const table = storedTable(prepare, name)
   if (table.columns.length < isKey.length) return false
@@ -66,9 +60,9 @@ function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableCha
 }
 
 /**
- * Returns true if a key column holds a REAL with a whole value, such as 1.0. SQLite's session extension, which records
- * changes, sees such a key as an integer when the row is inserted, and as a REAL when the row is updated. Its changeset
- * then contains the insert of the final row, and also an old row that never existed in the file.
+ * Returns true if a key column holds a REAL with a whole value, such as 1.0. A SQLite session sees such a key as an
+ * integer when the row is inserted, and as a REAL when the row is updated. Its changeset then contains the insert of
+ * the final row, and also an old row that never existed in the file.
  */
 function hasWholeRealKey(row: Values, isKey: readonly boolean[]): boolean {
   return row.some((value, index) => isKey[index] && Number.isInteger(value))

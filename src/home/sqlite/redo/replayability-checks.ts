@@ -40,9 +40,8 @@ const keyColumns = `
   where t.schema = 'main' and t.type = 'table' and i.origin = 'pk' and c.key`
 
 /**
- * Refuses a primary key whose collation distinguishes more values than its column's collation does. SQLite's session
- * extension, which records the changes for redo, looks up rows with the column's collation. So it could read the wrong
- * row.
+ * Refuses a primary key whose collation distinguishes more values than its column's collation does. A SQLite session
+ * looks up rows with the column's collation. So it could read the wrong row.
  */
 function refuseLooseKeys(file: AppFile): void {
   for (const { name, column, collation } of file.statement(keyColumns).all() as { name: string; column: string; collation: string }[]) {
@@ -94,10 +93,7 @@ export function statTables(file: AppFile): string[] {
   return (found as { name: string }[]).map(({ name }) => name)
 }
 
-/**
- * Refuses full-text tables that have `automerge` enabled. With that setting, FTS3 and FTS4 rewrite their index during
- * the commit, after the redo has been recorded.
- */
+/** With `automerge`, FTS3 and FTS4 rewrite their index during the commit, after the redo has been recorded. */
 export function refuseAutomerge(file: AppFile, tables: readonly string[], code: 'database-unfit' | 'statement-refused'): void {
   const merging = tables.find(
     (table) => file.statement(`select 1 from main.${quoted(table)} where id = 2 and value <> 0`).get() !== undefined,
@@ -111,10 +107,7 @@ export function refuseAutomerge(file: AppFile, tables: readonly string[], code: 
   )
 }
 
-/**
- * Creates the error for a batch that changed the schema. A handler cannot run DDL, but FTS3 creates a shadow table at
- * its first `merge` or `automerge`.
- */
+/** A handler cannot run DDL, but FTS3 creates a shadow table at its first `merge` or `automerge`. */
 export function schemaChanged({ name }: AppFile): HeadraceError {
   return new HeadraceError(
     'statement-refused',

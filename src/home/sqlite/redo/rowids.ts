@@ -10,20 +10,14 @@ import { type Prepare, RowStash, rowidNames, type StoredTable, storedTable } fro
 
 export class RowidRecorder {
   readonly #file: AppFile
-  /**
-   * The tables whose rowid changes are recorded by temporary triggers, each with the query that returns its list of
-   * changed rowids. The triggers identify a table by its index in this array.
-   */
+  /** Each table has the query for its list of changed rowids. The triggers identify a table by its index in this array. */
   #tables: readonly { readonly name: string; readonly query: string }[] = []
 
   constructor(file: AppFile) {
     this.#file = file
   }
 
-  /**
-   * Creates the temporary triggers that record the rowids of changed rows in the current tables. The caller must have
-   * dropped the old triggers, and must have no transaction open.
-   */
+  /** Creates the triggers for the current tables. The old triggers must have been dropped, and no transaction may be open. */
   watch(prepare: Prepare): void {
     const { database } = this.#file
     const names = prepare("select name from pragma_table_list where schema = 'main' and type = 'table'").all() as {
@@ -49,21 +43,14 @@ export class RowidRecorder {
   }
 }
 
-/**
- * Returns the SQL that creates the triggers of one table. An update that sets neither the key nor the rowid fires no
- * trigger, so it has no overhead.
- */
+/** An update that sets neither the key nor the rowid fires no trigger, so it has no overhead. */
 function triggersOf({ target, keys, rowid }: StoredTable, index: number): string {
   const note = `on ${target} begin insert into headrace_rowid values (${index}, new.${rowid}); end;`
   return `create temp trigger headrace_rowid_insert_${index} after insert ${note}
     create temp trigger headrace_rowid_update_${index} after update of ${[...keys, ...rowidNames]} ${note}`
 }
 
-/**
- * Builds a query for the table's rows that the batch inserted, or whose key or rowid it changed. The query returns
- * their rowids and keys as JSONB. JSON has no blobs, so a blob becomes an array that holds its hex string. `quote`
- * preserves all digits of a real.
- */
+/** JSON has no blobs, so a blob becomes an array that holds its hex string. `quote` preserves all digits of a real. */
 function listQuery({ target, keys, rowid }: StoredTable, index: number): string {
   const values = keys.map(
     (key) => `case typeof(${key}) when 'blob' then json_array(hex(${key})) when 'real' then json(quote(${key})) else ${key} end`,
@@ -72,10 +59,7 @@ function listQuery({ target, keys, rowid }: StoredTable, index: number): string 
     where ${rowid} in (select row from temp.headrace_rowid where table_index = ${index})`
 }
 
-/**
- * After redo has been replayed, gives the table's rows their original rowids. Rows may have to swap rowids, so all
- * affected rows are removed before any is reinserted.
- */
+/** Runs after the replay. Rows may have to swap rowids, so all affected rows are removed before any is reinserted. */
 export function restoreRowids(prepare: Prepare, name: string, list: Uint8Array): void {
   const table = storedTable(prepare, name)
   const { target, keys, rowid } = table

@@ -28,11 +28,7 @@ import { type Prepare, quoted } from './replay-table-metadata.ts'
 const numbersTable = 'headrace_numbers'
 const counterTable = 'sqlite_sequence'
 
-/**
- * Records which batch was last applied to an old SQLite file, such as a file from the first release. Such a file lacks
- * the metadata row that Headrace now uses for this purpose. `table` stores the batch number instead, and changes to
- * that table are skipped when redo is replayed.
- */
+/** A file of the first release has no marker. `table` stores its last batch instead, and the replay skips that table. */
 interface LegacyMarker {
   readonly table: string
   move(batch: number): unknown
@@ -55,7 +51,7 @@ export class SecondaryFile {
     this.#rowids = new RowidRecorder(file)
   }
 
-  /** Begins a transaction, and starts recording its changes. `waitMs` limits the wait for other programs that are writing to the file. */
+  /** Also starts recording the changes. `waitMs` limits the wait for other programs that are writing to the file. */
   async begin(waitMs?: number): Promise<void> {
     await this.file.begin(waitMs)
     while (this.#schemaVersion !== this.file.schemaVersion) {
@@ -197,10 +193,7 @@ function changedCounters(before: Counters, after: Counters): Counters {
   return [...changed, ...[...gone.keys()].map((table): Counter => [null, table, null])]
 }
 
-/**
- * Writes the AUTOINCREMENT counters that a batch changed. Replaying the batch's rows also advances counters, so all
- * other counters are reset to their values from `before` the replay.
- */
+/** Replaying the rows also advances counters, so those that the batch did not change get their values from `before` again. */
 function restoreCounters(prepare: Prepare, before: Counters, changed: Counters): void {
   const insert = prepare(
     `insert into ${counterTable} (rowid, name, seq) select iif(?1 in (select rowid from ${counterTable}), null, ?1), ?2, cast(?3 as integer)`,

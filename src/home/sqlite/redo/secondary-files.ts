@@ -18,7 +18,7 @@ import type { Redo, RedoLog } from './redo-log.ts'
 
 /**
  * Within `sameLockMs` after a file was found locked, the next attempt does not wait for the lock. A later attempt waits
- * for `lockedWaitMs`, because the lock may be a new one. Both values are in milliseconds.
+ * for `lockedWaitMs`, because the lock may be a new one.
  */
 const sameLockMs = 1_000
 const lockedWaitMs = 100
@@ -26,9 +26,8 @@ const lockedWaitMs = 100
 export class SecondaryFiles {
   readonly #secondaries: ReadonlyMap<string, SecondaryFile>
   readonly #redo: RedoLog
-  /** The SQLite files that failed to commit a batch that home has already committed. */
   readonly #behind = new Set<SecondaryFile>()
-  /** The SQLite files that were locked when a batch last tried to begin a transaction on them, each with the time of that attempt. */
+  /** The files that were locked at the last attempt to begin, each with the time of that attempt. */
   readonly #lockedAt = new Map<SecondaryFile, number>()
 
   constructor(secondaries: ReadonlyMap<string, SecondaryFile>, redo: RedoLog) {
@@ -40,7 +39,7 @@ export class SecondaryFiles {
     return [...this.#secondaries.values()].map(({ file }) => file)
   }
 
-  /** Begins a transaction on each of these databases. The databases are always locked in the same order. */
+  /** The databases are always locked in the same order. */
   async begin(names: readonly string[]): Promise<SecondaryBatch> {
     const begun: SecondaryFile[] = []
     try {
@@ -58,19 +57,13 @@ export class SecondaryFiles {
     }
   }
 
-  /**
-   * Applies missing redo to the files that failed to commit. Returns true if all files are up to date. Throws
-   * 'disk-full' while the disk is still full.
-   */
+  /** Applies missing redo to the files that are behind. Returns true if all are up to date. Throws 'disk-full'. */
   async catchUp(): Promise<boolean> {
     for (const secondary of this.#behind) await this.#catchUp(secondary)
     return this.#behind.size === 0
   }
 
-  /**
-   * Checkpoints every SQLite file other than home, which syncs the file to disk. Returns the last batch of each file,
-   * or null if a reading connection or a full disk prevents a complete checkpoint.
-   */
+  /** Syncs every file. Returns the last batch of each, or null if a reader or a full disk prevents a complete checkpoint. */
   checkpoint(): Map<string, number> | null {
     const batches = new Map<string, number>()
     for (const secondary of this.#secondaries.values()) {
@@ -99,7 +92,7 @@ export class SecondaryFiles {
   }
 }
 
-/** The SQLite files other than home that take part in one batch. */
+/** The files that take part in one batch. */
 export class SecondaryBatch {
   readonly #secondaries: readonly SecondaryFile[]
   readonly #behind: Set<SecondaryFile>
@@ -122,9 +115,9 @@ export class SecondaryBatch {
   }
 
   /**
-   * Commits the batch in the app's other SQLite files, after home has committed. Returns true if every file has the
-   * batch, and false if a file could not commit because the disk is full. Any other failure throws 'storage-failed',
-   * after which this process stops using home. The batch is not lost, because home has its redo.
+   * Call this after home has committed. Returns true if every file has the batch, and false if a file could not commit
+   * because the disk is full. Any other failure throws 'storage-failed', after which this process stops using home. The
+   * batch is not lost, because home has its redo.
    */
   commit(): boolean {
     let failure: HeadraceError | null = null
