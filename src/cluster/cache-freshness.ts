@@ -20,20 +20,16 @@ import type { QueryService } from '../owner/queries/query-service.ts'
 import { type Moment, msSince } from './home-response-age.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
 
-/**
- * For this long after a heartbeat, a node is certain that it is still the owner, in milliseconds. Every other node
- * waits longer than this before it takes over.
- */
+/** Every other node waits longer than this after a heartbeat before it takes over. */
 const ownershipCertainMs = 500
 
 export class CacheFreshness {
   /** The last batch whose invalidations have been applied to the cache. */
   #knownBatch: ObservedBatch | null = null
-  /** The last batch that was seen in home while this node owned it. */
   #lastOwnedBatch: ObservedBatch | null = null
   readonly #home: Pick<SharedHome, 'invalidatedSince'>
   #refreshes: Coalescer | null = null
-  /** The time at which this node was last confirmed as the owner. Null if this node is not the owner. */
+  /** When this node was last confirmed as the owner. Null if it is not the owner. */
   #ownedAt: Moment | null = null
 
   constructor(home: Pick<SharedHome, 'invalidatedSince'>) {
@@ -44,36 +40,30 @@ export class CacheFreshness {
     return this.#knownBatch?.batch ?? 0
   }
 
-  /** Records that this node was the owner at the time `at`, and that `seen` was then the last batch in home. */
+  /** This node was the owner at the time `at`, and `seen` was then the last batch in home. */
   confirmOwnership(at: Moment, seen: ObservedBatch): void {
     this.#lastOwnedBatch = seen
     this.#ownedAt = at
   }
 
-  /** Records that this node is no longer the owner. */
   markNotOwner(): void {
     this.#ownedAt = null
   }
 
   /**
-   * Records that this node has handed over ownership of home cleanly. Its query cache has then dropped every result
-   * that the node's own batches invalidated. If a node loses ownership instead, the invalidations of its last batch may
-   * not have been applied.
+   * After a clean handover, the cache has dropped every result that this node's batches invalidated. If the node loses
+   * ownership instead, the invalidations of its last batch may not have been applied.
    */
   markHandedOver(): void {
     this.#knownBatch = this.#lastOwnedBatch ?? this.#knownBatch
     this.#lastOwnedBatch = null
   }
 
-  /** True if this node was confirmed as the owner so recently that no other node can have taken over. */
   get isOwnershipCertain(): boolean {
     return this.#ownedAt !== null && msSince(this.#ownedAt) < ownershipCertainMs
   }
 
-  /**
-   * Returns a promise that resolves when the cache has dropped all results that are stale now. Returns null if the
-   * cache is known to have no stale results.
-   */
+  /** Resolves when the cache has dropped all results that are stale now. Returns null if the cache is known to have none. */
   refresh(queries: QueryService): Promise<void> | null {
     const isSameServer = this.#knownBatch?.server === this.#lastOwnedBatch?.server
     this.#refreshes ??= new Coalescer(() => this.#invalidateStale(queries))

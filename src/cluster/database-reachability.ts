@@ -11,15 +11,17 @@
 import type { ClusterState, SharedHome } from '../home/cluster-contract.ts'
 import { backoffMs } from '../std/async/backoff.ts'
 
-/** The pause between two checks, in milliseconds. */
 const checkEveryMs = 1_000
 const checksMin = 2
-/** If a check has failed since the last futile term, the check sees what was wrong. This many successes in a row then end the backoff. */
+/**
+ * If a check has failed since the last futile term, it sees what was wrong. This many successes in a row then end the
+ * backoff.
+ */
 const recoveryChecksMin = 5
-/** The first and the longest pause after a futile term, in milliseconds. */
+/** The first and the longest pause after a futile term. */
 const backoffBaseMs = 10_000
 const backoffMaxMs = 600_000
-/** The futile terms are forgotten when no owner has reported an unavailable database for this long, in milliseconds. */
+/** The futile terms are forgotten when no owner has reported an unavailable database for this long. */
 const quietMs = 60_000
 
 type ObservedState = Pick<ClusterState, 'ownership' | 'nodes'>

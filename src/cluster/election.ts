@@ -6,42 +6,31 @@
 import type { ClusterState, NodeRow } from '../home/cluster-contract.ts'
 import type { FailureDetector } from './failure-detector.ts'
 
-/** An owner that has sent no heartbeat for this long is considered dead, in milliseconds. */
 const heartbeatTimeoutMs = 2_000
-/**
- * The shorter heartbeat timeout for an owner whose database session has ended, in milliseconds. The owner's node gets
- * this time to restart the process, because only that node knows why the process died.
- */
+/** The owner's node gets this time to restart the process, because only that node knows why the process died. */
 const sessionEndedTimeoutMs = 1_500
-/**
- * How long a node that has just started waits for a heartbeat from an owner whose database session has ended. Other
- * nodes use `sessionEndedTimeoutMs`. A new node has not timed any heartbeats itself yet, so this timeout is measured on
- * the database server's clock.
- */
+/** A node that has just started has not timed any heartbeats yet, so this timeout is measured on the database server's clock. */
 const sessionEndedAtStartTimeoutMs = 750
-/** The time that a node has to take over after it was named as the owner's successor, in milliseconds. */
+/** The time that a named successor has to take over. */
 const successorTimeoutMs = 1_000
-/** A node that has sent no heartbeat for this long is not chosen as the owner's successor, in milliseconds. */
 const successorSilentMsMax = 1_000
 
 export interface ElectionState {
-  /** The name of this node. */
   readonly self: string
   readonly clusterState: ClusterState
   readonly failureDetector: FailureDetector
-  /** True if this node is still starting and has not yet been a standby. */
+  /** True until this node has been a standby. */
   readonly isStarting: boolean
-  /** The time since the last owner released home, in milliseconds. */
+  /** The time since the last owner released home. */
   readonly vacantMs: number
   /** True if this process was started to take over a partition. */
   readonly isWanted?: boolean
 }
 
-/** Returns true if this node should open home and become the owner now. */
 export function shouldTakeOver({ self, clusterState, failureDetector, isStarting, vacantMs, isWanted }: ElectionState): boolean {
   const { ownership, nodes } = clusterState
-  // The previous process of this node was the owner and has exited. This node takes over again, because it knows why the process
-  // exited, and the other nodes still see its heartbeats. If this node is draining, it hands over ownership afterwards.
+  // This node's previous process was the owner. The node takes over again, because it knows why the process exited, and
+  // the other nodes still see its heartbeats. If it is draining, it hands over afterwards.
   if (ownership?.node === self && !ownership.closed) return true
   const isDraining = nodes.find(({ name }) => name === self)?.draining === true
   if (isDraining && successorOf({ self, clusterState, failureDetector }) !== null) return false
@@ -66,10 +55,7 @@ export function isOwnerLate({
 export const canSucceed = ({ name, draining, about }: NodeRow, failureDetector: FailureDetector): boolean =>
   !draining && about.fit && failureDetector.silentMs(name) < successorSilentMsMax
 
-/**
- * Returns the node to which the owner should hand over, or null if no node qualifies. The eligible node that joined
- * last is chosen, because it may run the newest version of the app.
- */
+/** Chooses the eligible node that joined last, because it may run the newest version of the app. Null if none qualifies. */
 export function successorOf({
   self,
   clusterState,
@@ -79,10 +65,7 @@ export function successorOf({
   return candidates.sort((a, b) => b.joined - a.joined)[0]?.name ?? null
 }
 
-/**
- * Returns true if this node joined later than the owner and has commands or databases that the owner lacks. This node
- * then runs the newer version of the app, and should become the owner.
- */
+/** A node that joined later than the owner, and has commands or databases that the owner lacks, runs the newer app. */
 export function hasNewerCommands({ self, clusterState }: Pick<ElectionState, 'self' | 'clusterState'>): boolean {
   const find = (nodeName: string | undefined): NodeRow | undefined => clusterState.nodes.find(({ name }) => name === nodeName)
   const [ownNode, owner] = [find(self), find(clusterState.ownership?.node)]

@@ -7,14 +7,14 @@ import type { ClusterState } from '../home/cluster-contract.ts'
 import { HeartbeatAge } from '../std/async/heartbeat-age.ts'
 
 /**
- * At most this much of the time between two polls is added to the age of a heartbeat, in milliseconds. The value covers
- * the delays of a busy home, and is less than the timeout after which a node is considered dead.
+ * At most this much of the time between two polls is added to the age of a heartbeat. The value covers the delays of a
+ * busy home, and is less than the timeout after which a node is considered dead.
  */
 const pollGapMsMax = 1_500
 
 interface NodeObservation {
   readonly heartbeatAge: HeartbeatAge<number>
-  /** The time since which the node has reported that it cannot be the owner. Null if the node is eligible. */
+  /** Null if the node is eligible. */
   readonly ineligibleSince: number | null
 }
 
@@ -40,17 +40,15 @@ export class FailureDetector {
     this.#hasMissedPoll = false
   }
 
-  /** Records that home did not respond to a poll. */
   recordMissedPoll(): void {
     this.#hasMissedPoll = true
   }
 
-  /** Returns the time since the node's last heartbeat, in milliseconds. Returns infinity if home does not list the node. */
+  /** Returns infinity if home does not list the node. */
   silentMs(name: string): number {
     return this.#observations.get(name)?.heartbeatAge.msAt(this.#now()) ?? Number.POSITIVE_INFINITY
   }
 
-  /** Returns how long the node has been reporting that it cannot be the owner, in milliseconds. */
   ineligibleMs(name: string): number {
     const ineligibleSince = this.#observations.get(name)?.ineligibleSince ?? null
     return ineligibleSince === null ? 0 : this.#now() - ineligibleSince

@@ -12,7 +12,6 @@ import { MissingNodes } from './missing-nodes.ts'
 import type { PeerChallenge } from './peer-challenge.ts'
 import { FailureDetector } from './failure-detector.ts'
 
-/** The normal interval between two heartbeats, and the interval while this node is searching for the owner, in milliseconds. */
 const intervalMs = 200
 const urgentIntervalMs = 25
 
@@ -22,7 +21,6 @@ export interface HeartbeatLoopDependencies {
   readonly nodeInfo: () => NodeInfo
   /** Called after each successful heartbeat. The cluster state was true at some time after `sentAt`. */
   readonly onClusterState: (clusterState: ClusterState, sentAt: Moment) => void
-  /** Returns true if the next heartbeat should be sent after the short interval, `urgentIntervalMs`. */
   readonly isUrgent: () => boolean
 }
 
@@ -35,12 +33,12 @@ export class HeartbeatLoop {
   #clusterState: ClusterState
   /** Resolves with the result of the next heartbeat, for the callers of `probeHome`. */
   #nextResult: Deferred<boolean> | null = null
-  /** The error of the last heartbeat. Null if that heartbeat succeeded. */
+  /** Null if the last heartbeat succeeded. */
   lastError: unknown = null
-  /** The time of home's last response to a heartbeat, on the monotonic clock. */
+  /** On the monotonic clock. */
   lastSuccessAt = 0
 
-  /** Sends the first heartbeat and creates the heartbeat loop. This node must already have joined the cluster. */
+  /** Sends the first heartbeat. This node must already have joined the cluster. */
   static async create(dependencies: HeartbeatLoopDependencies): Promise<HeartbeatLoop> {
     return new HeartbeatLoop(dependencies, await dependencies.home.heartbeat(dependencies.nodeInfo()))
   }
@@ -69,8 +67,8 @@ export class HeartbeatLoop {
   }
 
   /**
-   * Triggers a heartbeat. Resolves with true if home responds to a heartbeat that started after this call, and with
-   * false if that heartbeat fails. Never resolves after `stop`.
+   * Resolves with true if home responds to a heartbeat that starts after this call, and with false if that heartbeat
+   * fails. Never resolves after `stop`.
    */
   probeHome(): Promise<boolean> {
     this.trigger()
@@ -89,7 +87,7 @@ export class HeartbeatLoop {
       if (signal.aborted) return
       const nextResult = this.#nextResult
       this.#nextResult = null
-      // Keep the loop running after an unexpected error, because a node that sends no heartbeats is considered dead.
+      // Keep running after an unexpected error, because a node without heartbeats is considered dead.
       await this.#sendHeartbeat().catch(reportDefect)
       nextResult?.resolve(this.lastError === null)
     }

@@ -13,37 +13,27 @@ import type { ClusterState } from '../home/cluster-contract.ts'
 import type { ClusterHealthMetrics } from '../link/health-contract.ts'
 import type { FailureDetector } from './failure-detector.ts'
 
-/** A node counts as missing after this long without a heartbeat, in milliseconds. */
+/** A node counts as missing after this long without a heartbeat. */
 const silentMsMin = 3_000
-/**
- * A newly started node may be counted as the replacement of a node whose last heartbeat is older than this, in
- * milliseconds. This is needed because a replacement may start before the old node counts as missing.
- */
+/** A new node may replace a node that is silent for this long, because it may start before the old node counts as missing. */
 const aliveSilentMsMax = 1_000
-/**
- * If the row of a missing node disappears from home within this time, the node was only paused and has then shut down
- * cleanly. In milliseconds.
- */
+/** If the row of a missing node disappears within this time, the node was only paused, and has then shut down cleanly. */
 const leavingMsMax = 30_000
-/** A node that has shut down cleanly is assumed to be restarting for up to this long, in milliseconds. */
+/** A node that has shut down cleanly is assumed to be restarting for up to this long. */
 const restartMsMax = 120_000
-/**
- * The maximum time for which a node is reported as missing, in milliseconds. Normally the report ends when a new node
- * starts. The limit is needed because the replacement may have started before the missing node died.
- */
+/** The report normally ends when a new node starts, but the replacement may have started before the missing node died. */
 const missingMsMax = 3_600_000
 
 export class MissingNodes {
   readonly #now: () => number
-  /** The last heartbeat of each node that home lists. */
   #lastHeartbeats = new Map<string, number>()
   /** The live nodes: their heartbeat has been seen to change, and is recent. */
   readonly #up = new Set<string>()
-  /** The missing nodes, each with the time at which it went missing, oldest first. */
+  /** Oldest first. */
   readonly #missingSince = new Map<string, number>()
   readonly #leftAt = new Map<string, number>()
 
-  /** `now` is a monotonic clock, in milliseconds. */
+  /** `now` is a monotonic clock. */
   constructor(now: () => number = () => performance.now()) {
     this.#now = now
   }
@@ -75,7 +65,7 @@ export class MissingNodes {
     for (const name of arrived) this.#up.add(name)
   }
 
-  /** Removes the entry of a node. Returns false if the node had no entry. */
+  /** Returns false if the node had no entry. */
   #vacate(name: string): boolean {
     return this.#leftAt.delete(name) || this.#missingSince.delete(name) || this.#up.delete(name)
   }

@@ -7,7 +7,7 @@ import { Coalescer } from '../std/async/coalescer.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import type { OwnershipController } from './ownership-controller.ts'
 
-/** The maximum time to wait for home to count its free connections, in milliseconds. A whole scrape must finish within one second. */
+/** A whole scrape must finish within one second. */
 const connectionCountMsMax = 400
 
 export class NodeHealthMetrics {

@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto'
 import { hostname } from 'node:os'
 import type { NodeIdentity } from '../home/cluster-contract.ts'
 
-/** Creates an identity with the default node name: the host name, plus a random suffix that distinguishes nodes on the same host. */
+/** The random suffix of the default name distinguishes nodes on the same host. */
 export function newNodeIdentity(): NodeIdentity {
   return { name: `${hostname()}-${randomUUID().slice(0, 4)}`, life: randomUUID() }
 }

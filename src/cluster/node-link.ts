@@ -50,21 +50,17 @@ import { OwnershipController, type OwnershipDependencies } from './ownership-con
 import { NodeHealthMetrics } from './node-health-metrics.ts'
 import { describeApp } from '../operate/app-description.ts'
 
-/** The delay before a command is resent to an owner that has refused it but may accept it next time, in milliseconds. */
+/** For a command that the owner has refused but may accept next time. */
 const resendDelayMs = 100
-/**
- * A node that has sent no heartbeat for this long may be disconnected, and may still hold commands that it will send
- * later. In milliseconds.
- */
+/** A node without a heartbeat for this long may be disconnected, and may still hold commands that it will send later. */
 const partitionedAfterMs = 1_000
 /**
- * Some commands are defined only by nodes with a newer app version. This is how long such a command may wait while none
- * of those nodes can become the owner, in milliseconds. The command is then refused. Until then, it blocks later
- * commands with the same key.
+ * How long a command that only newer nodes define may wait while none of those nodes can become the owner. Until it is
+ * refused, it blocks later commands with the same key.
  */
 const ineligibleMsMax = 5_000
 
-/** The error codes that mean that the responding node is no longer the owner. */
+/** These codes mean that the responding node is no longer the owner. */
 const ownerLostCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
 
 export class NodeLink implements Link, CommandHolder {
@@ -75,18 +71,17 @@ export class NodeLink implements Link, CommandHolder {
   readonly #pending = new PendingCommands()
   readonly #lifetime = new Lifetime()
   readonly #remoteNameLookup: RemoteNameLookup
-  /** Signaled when this node is stopping and its last in-flight command has received a response. */
   readonly #idle = new Wakeup()
   #resendTimer: NodeJS.Timeout | undefined
   #sequence = 0
   #inFlight = 0
 
-  /** Joins the cluster of nodes that share a home. Throws home's error if joining or opening home fails. */
+  /** Joins the cluster. Throws home's error if joining or opening home fails. */
   static async open(dependencies: OwnershipDependencies): Promise<NodeLink> {
     const link = new NodeLink(dependencies)
     try {
       await link.#ownership.start()
-      // The home of a partition still lists a killed node that has come back and now runs other partitions. Only the agents know who is gone.
+      // A partition's home still lists a killed node that is back and runs other partitions. Only the agents know who is gone.
       const applies = ({ check }: DetectedProblem): boolean => dependencies.edges === undefined || check !== 'nodes'
       ProblemLog.watch(dependencies.definition.name, link.#lifetime, () =>
         detectClusterProblems(link.#ownership.heartbeats).filter(applies),
@@ -135,15 +130,14 @@ export class NodeLink implements Link, CommandHolder {
 
   #addPending(command: PendingCommand): void {
     this.#pending.add(command)
-    // No timer is needed while the owner is changing, because the pending commands are resent when the change completes.
+    // While the owner is changing, no timer is needed, because the end of the change resends the commands.
     if (this.#ownership.link !== null) this.#resendTimer ??= setTimeout(() => this.#resendPending(), resendDelayMs)
   }
 
   hold(command: PendingCommand, error: HeadraceError): boolean {
     const { role } = this.#ownership
-    // Do not keep the command waiting for a later owner if no later owner will receive it. That is the case if this node has shut
-    // down, or is the owner and is stopping. However, a stopping owner still applies a command that a former owner refused with
-    // 'owner-changed', so keep such a command.
+    // No later owner will receive the command if this node has shut down, or is the owner and is stopping. However, a
+    // stopping owner still applies a command that a former owner refused with 'owner-changed'.
     const isLast = role === 'ended' || (role === 'owner' && this.#lifetime.isClosed && error.code !== 'owner-changed')
     if (isLast || this.#pending.size >= waitingMax) return false
     // The command was already stored in home when the owner released home, so the next owner can report its outcome.
@@ -162,27 +156,21 @@ export class NodeLink implements Link, CommandHolder {
     return definition !== undefined && !isInternal(definition)
   }
 
-  /** Returns true if the owner refused the command as unknown, but the next owner defines it. The command is then resent. */
+  /** True if the owner refused the command as unknown, but the next owner defines it. */
   #willNextOwnerAccept(command: string, error: unknown): boolean {
     return HeadraceError.is(error) && error.code === 'command-unknown' && this.#nextOwnerDefines(command)
   }
 
-  /**
-   * Throws the error that the caller should receive. Returns without throwing only if the owner refused the command as
-   * unknown and the next owner defines it.
-   */
+  /** Throws the error that the caller should receive, unless the command should be resent to the next owner. */
   async #throwUnlessNextOwnerDefines(command: string, error: unknown): Promise<void> {
     if (!HeadraceError.is(error) || error.code !== 'command-unknown') throw error
     if (this.#nextOwnerDefines(command)) return
     const refusal = await this.unknownCommandError(command, error)
-    // Check again whether the next owner defines the command, because this node may have learned of the next owner during the wait above.
+    // This node may have learned of the next owner during the wait above.
     if (!this.#nextOwnerDefines(command)) throw refusal
   }
 
-  /**
-   * Returns true if the current owner does not define the command, but the next owner does. Such a command stays
-   * pending until the owner changes, together with the later commands of its key.
-   */
+  /** A command that only the next owner defines stays pending, together with the later commands of its key. */
   #needsNextOwner(command: string): boolean {
     const { role, heartbeats } = this.#ownership
     if (role === 'owner') return !this.#definesCommand(command) && this.#nextOwnerDefines(command)
@@ -209,7 +197,6 @@ export class NodeLink implements Link, CommandHolder {
     )
   }
 
-  /** Resends the pending commands in their order of arrival. */
   #resendPending(): void {
     clearTimeout(this.#resendTimer)
     this.#resendTimer = undefined
@@ -226,10 +213,7 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /**
-   * Calls `run` and reports it to the process monitor as a validation. `run` executes the app's schemas and key
-   * functions, which may never return.
-   */
+  /** `run` executes the app's schemas and key functions, which may never return. */
   #trackValidation<T>(command: string, sent: Caller['sent'], run: () => T): T {
     if (sent === undefined) return run()
     const { watch } = this.#dependencies.links
@@ -246,7 +230,7 @@ export class NodeLink implements Link, CommandHolder {
       if (!(checked instanceof Promise)) return checked.key
       checked.catch(() => undefined)
     } catch {
-      // Ignore the error here. The owner validates the command again and reports the error to the caller.
+      // The owner validates the command again and reports the error to the caller.
     }
     return null
   }
@@ -302,7 +286,6 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** True if any node may hold commands that the owner has not received yet. */
   get #mayHaveUndeliveredCommands(): boolean {
     const { clusterState, failureDetector } = this.#ownership.heartbeats
     if (this.#pending.size > 0) return true
@@ -327,7 +310,7 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** Calls the current owner of home. If the owner changes during the call, repeats the call on the next owner. */
+  /** If the owner changes during the call, repeats the call on the next owner. */
   async #callOwner<Result>(call: (owner: Required<Link>) => Promise<Result>, signal?: AbortSignal): Promise<Result> {
     for (;;) {
       while (this.#ownership.role === 'changing')
@@ -358,8 +341,7 @@ export class NodeLink implements Link, CommandHolder {
     const { role, owner } = this.#ownership
     if (role === 'owner' && owner !== null) {
       const status = await owner.status()
-      // Ignore the owner's status if this node lost ownership during the call. The replaced owner reports 'failed', but this node
-      // keeps running.
+      // If this node lost ownership during the call, the replaced owner reports 'failed', but this node keeps running.
       if (this.#ownership.owner === owner) return { ...status, ...this.#readiness }
     }
     return {
@@ -371,7 +353,6 @@ export class NodeLink implements Link, CommandHolder {
     }
   }
 
-  /** Sends the buffered responses to other nodes. */
   flush(): void {
     this.#ownership.flush()
   }
@@ -433,9 +414,8 @@ export class NodeLink implements Link, CommandHolder {
 }
 
 /**
- * Rethrows the error of an operation that is not safe to repeat. If the owner failed during the operation, the
- * operation may have taken effect. The error is then replaced with one that says so, and the operation is not retried
- * on the next owner.
+ * For an operation that is not safe to repeat. If the owner failed during the operation, it may have taken effect. The
+ * error then says so, and the operation is not retried on the next owner.
  */
 function rethrowAsUncertain(error: unknown): never {
   throw HeadraceError.is(error) && (error.code === 'fenced' || error.code === 'storage-failed') ? ownerExitedError() : error

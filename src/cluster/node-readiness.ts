@@ -15,34 +15,22 @@ import { detach } from '../std/async/detach.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 
-/**
- * After an owner has failed, the failure stays recorded for at least this long, to see whether the next owner also
- * fails. In milliseconds.
- */
+/** An owner's failure stays recorded for at least this long, to see whether the next owner also fails. */
 const stabilizationMs = 2_000
-/** The delay before a node checks again whether it meets the prerequisites for becoming the owner, in milliseconds. */
 const retryDelayMs = 750
-/** The maximum length of the problem description in a heartbeat, in characters. */
 const reasonCharactersMax = 1_000
 
 export interface ReadinessDependencies {
-  /** The name of this node. */
   readonly self: string
-  /** Returns the error of the last heartbeat, or null if that heartbeat succeeded. */
   readonly heartbeatError: () => unknown
-  /**
-   * Returns the reason why the owner in this process cannot write. Returns null if the owner can write, or if this
-   * process has no owner.
-   */
+  /** Returns why the owner in this process cannot write. Null if it can, or if this process has no owner. */
   readonly ownerProblem: () => string | null
-  /** Throws if something that an owner needs is unavailable. */
   readonly checkPrerequisites: () => Promise<void>
 }
 
-/** Describes a failure of an owner, or a failed check of an owner's prerequisites. */
 interface Failure {
   readonly nextAttemptAt: number
-  /** The number of the last batch that home had committed at the time of the failure. */
+  /** The last batch that home had committed at the time of the failure. */
   readonly batch: number
 }
 
@@ -51,7 +39,7 @@ export class NodeReadiness {
   readonly #heartbeatFailure = new SustainedFailure()
   readonly #ownerFailure = new SustainedFailure()
   #clusterState: Pick<ClusterState, 'ownership' | 'nodes' | 'batch'> = { ownership: null, nodes: [], batch: 0 }
-  /** The most recent failure. Reset to null once all prerequisites of ownership are met. */
+  /** Reset to null once all prerequisites of ownership are met. */
   #failure: Failure | null = null
   #isChecking = false
 
@@ -59,12 +47,10 @@ export class NodeReadiness {
     this.#dependencies = dependencies
   }
 
-  /** Starts monitoring whether writes to this node would fail. Called when this node begins to send heartbeats. */
   start(lifetime: Lifetime): void {
     lifetime.every(pollMs, 'idle', () => this.#poll())
   }
 
-  /** Records a successful heartbeat and the cluster state that it returned. */
   observe(clusterState: Pick<ClusterState, 'ownership' | 'nodes' | 'batch'>): void {
     this.#clusterState = clusterState
     this.#heartbeatFailure.reset()
@@ -75,10 +61,7 @@ export class NodeReadiness {
     this.#recordFailure(error, stabilizationMs)
   }
 
-  /**
-   * The problem that this node reports in its heartbeats. The problem affects readiness only while home lists this node
-   * as the owner, or lists no owner.
-   */
+  /** Reported in the heartbeats. It affects readiness only while home lists this node as the owner, or lists no owner. */
   get localProblem(): string | undefined {
     return (this.#dependencies.ownerProblem() ?? this.#ownerFailure.reason)?.slice(0, reasonCharactersMax)
   }
@@ -91,7 +74,6 @@ export class NodeReadiness {
     return problem === undefined ? null : `The node '${ownership?.node}', which owns home, cannot write. ${problem}`
   }
 
-  /** True if home lists another node as the owner. */
   get #isOwnedElsewhere(): boolean {
     const { ownership } = this.#clusterState
     return ownership !== null && ownership.node !== this.#dependencies.self
@@ -114,8 +96,7 @@ export class NodeReadiness {
   async #checkPrerequisites(failure: Failure): Promise<void> {
     this.#isChecking = true
     try {
-      // Skip checking the prerequisites of ownership if a batch has committed since the owner failed. A commit is better evidence
-      // of recovery than any probe.
+      // A commit since the owner's failure is better evidence of recovery than any probe.
       if (!this.#isOwnedElsewhere && this.#clusterState.batch <= failure.batch) await this.#dependencies.checkPrerequisites()
       if (this.#failure !== failure) return
       this.#failure = null

@@ -11,9 +11,8 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { HeartbeatLoop } from './heartbeat-loop.ts'
 import { proofMsMax } from './peer-challenge.ts'
 
-/** A node is listed as 'gone' after this long without a heartbeat, in milliseconds. */
+/** A node is listed as 'gone' after this long without a heartbeat. */
 const silentMsMax = 2_000
-/** The poll interval while this node waits for other nodes to prove that they use the same database, in milliseconds. */
 const challengePollMs = 25
 
 export type NodeUrls = Pick<NodeStatus, 'url' | 'operationsUrl' | 'ownServer'>
@@ -41,10 +40,7 @@ export async function listNodes(heartbeats: HeartbeatLoop, lifetime: Lifetime): 
   return nodeStatusesOf(heartbeats)
 }
 
-/**
- * Returns the current problems of the cluster. While home is unreachable, only that problem is reported, because the
- * information about the other nodes is stale.
- */
+/** While home is unreachable, only that problem is reported, because the information about the other nodes is stale. */
 export function detectClusterProblems(heartbeats: HeartbeatLoop): DetectedProblem[] {
   if (heartbeats.lastError === null)
     return nodeFindings(nodeStatusesOf(heartbeats)).flatMap((found) =>
@@ -60,7 +56,7 @@ const hasAddressOf = (later: NodeRow, { joined, about }: NodeRow): boolean =>
   later.joined > joined && about.url !== null && later.about.url === about.url && later.about.host === about.host
 
 /**
- * Returns the status of each node, without the earlier names of restarted nodes. A node that has not proved that it uses this database is listed without URLs,
+ * Leaves out the earlier names of restarted nodes. An unproven node (`peer-challenge.ts`) is listed without URLs,
  * because balancers and load tests send requests to the listed URLs.
  */
 function nodeStatusesOf({ clusterState: { ownership, batch, nodes }, failureDetector, peerChallenge }: HeartbeatLoop): NodeStatus[] {

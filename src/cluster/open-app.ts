@@ -54,10 +54,7 @@ export interface OpenAppOptions
   /** Wraps the function that opens home, for example to retry while its file is in use, or to observe commits in tests. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly nodeIdentity: NodeIdentity
-  /**
-   * Stores the number of the last batch that this node knows of, across restarts of the owner process. Present only if
-   * that process can be restarted.
-   */
+  /** Keeps the last known batch across restarts of the owner process. Present only if that process can be restarted. */
   readonly lastBatchStore?: LastBatchStore
   /** The version of Headrace. */
   readonly version: string
@@ -68,18 +65,17 @@ export interface OpenAppOptions
 export interface RunningApp extends Link {
   status(): Promise<OwnerStatus>
   stop(): Promise<void>
-  /** Sends the buffered responses to other nodes. */
   flush?(): void
 }
 
 /**
- * If an app's `outcomesMax` is below this value and unchanged since home imported the data of version 0.1.0, the
- * current default replaces it. A setting of at least this value is always honored. This value was the default of an
- * earlier release, so a home may have recorded it even though its app never set the option.
+ * A lower `outcomesMax` that is unchanged since home imported the data of 0.1.0 is replaced by the current default.
+ * This value was the default of an earlier release, so a home may have recorded it although its app never set the
+ * option.
  */
 const alwaysHonoredOutcomesMin = 50_000_000
 
-/** Opens the app. Throws home's error if home cannot be opened. */
+/** Throws home's error if home cannot be opened. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
   const { outcomesMax } = definition.options
@@ -102,9 +98,8 @@ export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
 }
 
 /**
- * Replaces `outcomesMax` with its default and logs a warning. In the first release, reaching `outcomesMax` deleted the
- * oldest outcomes, whereas this release refuses new commands. An app that still has its value from the first release
- * must not stop accepting commands because of it.
+ * In the first release, reaching `outcomesMax` deleted the oldest outcomes, whereas this release refuses new commands.
+ * An app that still has its value from the first release must not stop accepting commands because of it.
  */
 function withDefaultOutcomesMax({ name: app, options }: Definition): Definition['options'] {
   const outcomesMax = limitTable.outcomesMax.default
@@ -192,10 +187,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
   return link
 }
 
-/**
- * Checks the declared tables when a node starts, and throws 'table-invalid' on a mismatch. A restarted owner skips the
- * check, so that only the commands that use an invalid table fail.
- */
+/** Throws 'table-invalid' on a mismatch. A restarted owner skips the check, so that only the commands that use the table fail. */
 export async function checkTables({ definition, dataDir }: Pick<OpenAppOptions, 'definition' | 'dataDir'>): Promise<void> {
   if (declaredTables(definition).length === 0) return
   const readers = await openReaders({ dataDir, databases: definition.databases, statementTimeoutMs: definition.options.statementTimeoutMs })
@@ -206,7 +198,7 @@ export async function checkTables({ definition, dataDir }: Pick<OpenAppOptions, 
   }
 }
 
-/** Implements the node operations for a file-based home, which always has exactly one node. */
+/** A home in a file always has exactly one node. */
 export function singleNodeOperations(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
   let urls: NodeUrls = { url: null }
   const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })

@@ -16,12 +16,9 @@ import { backoffMs } from '../std/async/backoff.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 
-/** The delay between two attempts to check the prerequisites for becoming the owner, or to take over as the owner, in milliseconds. */
+/** The delay between two checks of the prerequisites, or two attempts to take over. */
 const retryDelayMs = 1_000
-/**
- * The base and maximum backoff between takeover attempts, in milliseconds. It applies after this node has failed as the
- * owner although it met the prerequisites of ownership.
- */
+/** The backoff after this node has failed as the owner although it met the prerequisites. */
 const unexplainedBackoffBaseMs = 2_000
 const unexplainedBackoffMaxMs = 600_000
 
@@ -41,31 +38,23 @@ export class OwnerEligibility {
     return this.#isEligible
   }
 
-  /**
-   * True if this node's last failure as the owner, or in a takeover, was long enough ago. The node may then take over
-   * again if no other node can.
-   */
+  /** True if the last failure was long enough ago. The node may then take over again if no other node can. */
   get hasCooledDown(): boolean {
     return performance.now() >= this.#failedAt + retryDelayMs
   }
 
-  /** Records that this node has become the owner of home. */
   recordSuccess(): void {
     this.#isEligible = true
     this.#failures = 0
   }
 
-  /** Records that this node failed as the owner, or failed to take over. */
   recordFailure(): void {
     this.#isEligible = false
     this.#failedAt = performance.now()
     this.#nextAttemptAt = this.#failedAt + backoffMs(this.#failures++, unexplainedBackoffBaseMs, unexplainedBackoffMaxMs)
   }
 
-  /**
-   * Checks whether this node meets the prerequisites for becoming the owner, and resolves with true if it does. Throws
-   * an error that describes a missing prerequisite. Resolves with false if it is too early to check again.
-   */
+  /** Throws an error that describes a missing prerequisite. Resolves with false if it is too early to check again. */
   async check(): Promise<boolean> {
     if (this.#isChecking || performance.now() < this.#nextAttemptAt) return false
     this.#isChecking = true
@@ -75,8 +64,7 @@ export class OwnerEligibility {
       return true
     } catch (error) {
       this.#isEligible = false
-      // Reset the backoff between takeover attempts. The cause of the failure is known: a prerequisite of ownership is missing.
-      // The node can check whether that prerequisite is met again without attempting a takeover.
+      // Reset the backoff, because the cause is known, and the node can check the prerequisite without attempting a takeover.
       this.#failures = 0
       this.#nextAttemptAt = performance.now() + retryDelayMs
       throw error
@@ -87,8 +75,8 @@ export class OwnerEligibility {
 }
 
 /**
- * Checks that everything an owner needs is available, and changes nothing. Throws if a prerequisite is missing. The
- * queue for events is not checked, because events can wait in home until that queue is available.
+ * Changes nothing, and throws if a prerequisite is missing. The queue for events is not checked, because events can
+ * wait in home until that queue is available.
  */
 export async function checkPrerequisites(
   home: Pick<SharedHome, 'probe'>,
@@ -101,7 +89,6 @@ export async function checkPrerequisites(
   if (queue !== null) await probeQueue(queue, commandTopic(name))
 }
 
-/** Throws if the queue engine does not respond. */
 export async function probeQueue(engine: QueueEngine, topic: string): Promise<void> {
   try {
     await (engine.find?.(topic, []) ?? engine.open(topic))

@@ -46,28 +46,23 @@ import { type PendingQueue, StandbyLink } from './standby-link.ts'
 import { canSucceed, hasNewerCommands, isOwnerLate, shouldTakeOver, successorOf } from './election.ts'
 import { describeApp } from '../operate/app-description.ts'
 
-/** A node that has sent no heartbeat for this long is removed from home's list of nodes, in milliseconds. */
+/** A node without a heartbeat for this long is removed from home's list of nodes. */
 const nodeExpiryMs = 60_000
-/**
- * The maximum time that a standby waits for an unavailable database during a takeover, in milliseconds. The wait is
- * short because another node may be able to reach that database.
- */
+/** A takeover waits only briefly for an unavailable database, because another node may be able to reach it. */
 const openMsMax = 1_000
-/** The maximum time to wait for idle queue engines to close, in milliseconds. An engine may be unresponsive. */
+/** An idle queue engine may be unresponsive when it is closed. */
 const closeMsMax = 500
 
-/** The error codes that mean that another node took over before this node had finished its own takeover. */
+/** These codes mean that another node took over before this node had finished its own takeover. */
 const overtakenCodes: ReadonlySet<string> = new Set(['home-taken', 'fenced', 'epoch-outdated'])
 
 export interface OwnershipDependencies
   extends Omit<OpenOwnerOptions, 'openHome' | 'openQueries' | 'failed' | 'hasOtherNodes' | 'checkOwnership'> {
   readonly name: string
   readonly home: SharedHome
-  /** Wraps the function that opens home when this node becomes the owner. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly queries: QueryService
   readonly freshness: CacheFreshness
-  /** The address on which this node listens for other nodes. */
   readonly host: string
   readonly port: number
   /** The version of Headrace. */
@@ -80,7 +75,6 @@ export interface OwnershipDependencies
 }
 
 export interface EdgeAccess {
-  /** The socket for the edges of this node. */
   readonly path: string
   /** The pre-shared key for the edges of other nodes, in base64url. */
   readonly key: string
@@ -91,7 +85,6 @@ export interface EdgeAccess {
 export class OwnershipController {
   role: 'standby' | 'changing' | 'owner' | 'ended' = 'changing'
   owner: Owner | null = null
-  /** The URLs at which clients and operators reach this node. */
   urls: NodeUrls = { url: null }
   readonly #dependencies: OwnershipDependencies
   readonly #pending: PendingQueue
@@ -115,9 +108,8 @@ export class OwnershipController {
   #ownsSince = 0
   /** True if placement has chosen this node for the partition. */
   #isWanted = false
-  /** True once the node is stopping. */
   #isLeaving = false
-  /** The promise of the most recently started role transition. Never rejects. */
+  /** The latest role transition. Never rejects. */
   #transition: Promise<void> = Promise.resolve()
   /** This lifetime also tracks the work of `Owner` instances that have lost ownership, until they have stopped applying commands. */
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
@@ -126,10 +118,7 @@ export class OwnershipController {
   readonly #eligibility: OwnerEligibility
   readonly #reachability: DatabaseReachability
   readonly #readiness: NodeReadiness
-  /**
-   * Measures how long ago the last owner released home, by tracking when a value last changed. The value is that
-   * owner's id, or null if home has not been released.
-   */
+  /** How long ago the last owner released home. The value is that owner's id, or null if home has not been released. */
   readonly #vacancyAge = new HeartbeatAge<string | null>()
 
   constructor(dependencies: OwnershipDependencies, pending: PendingQueue) {
@@ -195,7 +184,7 @@ export class OwnershipController {
     return this.role === 'standby' ? this.#standby.client : null
   }
 
-  /** Resolves when no role transition is in progress. The loop is needed because one transition may immediately follow another. */
+  /** One transition may immediately follow another. */
   async waitForTransition(): Promise<void> {
     for (let transition: Promise<void> | null = null; transition !== this.#transition; await transition) transition = this.#transition
   }
@@ -280,8 +269,7 @@ export class OwnershipController {
       if (this.heartbeats.failureDetector.silentMs(node.name) > nodeExpiryMs) detach(home.removeNode(node).catch(ignoreError))
     // The owner of a partition waits until placement has chosen its successor.
     const wantsSuccessor = (this.#isLeaving && edges === undefined) || nodes.some((node) => node.name === name && node.draining)
-    // Home can name this node as its own successor. That happens if the node's request for ownership reached home after the node
-    // had already become the owner.
+    // Home names this node as its own successor if its request for ownership arrived after it had become the owner.
     const namedSuccessor = ownership.successor === name ? null : ownership.successor
     // No call of `perform` is held back or cut for a successor that has left. Without calls, the handover clears its name.
     const ignoresNamedSuccessor =
@@ -294,9 +282,8 @@ export class OwnershipController {
   }
 
   /**
-   * True if this node should become the owner, and home does not yet record this node as the owner's successor. Placement
-   * chooses the owner of a partition. Otherwise a node should become the owner if its newer app defines commands that
-   * the owner lacks.
+   * False if home already records this node as the successor. Placement chooses the owner of a partition. Otherwise a
+   * node should become the owner if its newer app defines commands that the owner lacks.
    */
   get #shouldRequestOwnership(): boolean {
     const { name, edges } = this.#dependencies
@@ -305,7 +292,7 @@ export class OwnershipController {
     return edges === undefined ? hasNewerCommands({ self: name, clusterState }) : this.#isWanted
   }
 
-  /** Returns the status of this process for its node, and records whether placement has chosen that node for the partition. */
+  /** `shouldOwn` is true if placement has chosen this node for the partition. */
   partitionStatus(shouldOwn: boolean, isLeaving = false): PartitionStatus {
     this.#isLeaving ||= isLeaving
     if (shouldOwn && !this.#isWanted) this.heartbeats.trigger()
@@ -323,7 +310,7 @@ export class OwnershipController {
     }
   }
 
-  /** Checks whether this node is able to be the owner. If it is able, and should be the owner, requests ownership. */
+  /** Requests ownership if this node is eligible, and should be the owner. */
   async #prepareForOwnership(): Promise<void> {
     const { name, home } = this.#dependencies
     const { isEligible } = this.#eligibility
@@ -335,7 +322,6 @@ export class OwnershipController {
     }
   }
 
-  /** Requests ownership if this node reaches a database that the owner cannot reach. */
   async #requestIfBetterConnected(clusterState: ClusterState): Promise<void> {
     const { name, home } = this.#dependencies
     if (!(await this.#reachability.shouldRequest(clusterState)) || this.role !== 'standby' || this.#lifetime.isClosed) return
@@ -354,13 +340,11 @@ export class OwnershipController {
     if (!this.#dependencies.freshness.isOwnershipCertain) await this.#ownershipChecks.run()
   }
 
-  /** Sends one extra heartbeat, in addition to the periodic ones. */
   async #sendHeartbeat(): Promise<ClusterState> {
     if (this.#peers === null) throw new HeadraceError('not-ready')
     return this.#dependencies.home.heartbeat(this.#nodeInfo())
   }
 
-  /** The node that would become the next owner, or null if no node qualifies. */
   get successor(): string | null {
     const { clusterState, failureDetector } = this.heartbeats
     return successorOf({ self: this.#dependencies.name, clusterState, failureDetector })
@@ -380,7 +364,7 @@ export class OwnershipController {
     })
   }
 
-  /** Starts a role transition, unless this node is shutting down. Only one transition runs at a time. */
+  /** Only one transition runs at a time, and none starts while this node is shutting down. */
   #startTransition(transition: () => Promise<void>): void {
     if (this.#lifetime.isClosed) return
     this.role = 'changing'
@@ -412,8 +396,7 @@ export class OwnershipController {
       if (!overtakenCodes.has(error.code)) this.#readiness.recordOwnerFailure(error)
       if (owner !== null && this.owner === owner) this.#onOwnershipLost(owner)
     }
-    // If home lists this node as ineligible to be the owner, update that first with a heartbeat. Other nodes immediately take
-    // over from an ineligible owner.
+    // Other nodes immediately take over from an ineligible owner, so first correct this node's row with a heartbeat.
     if (clusterState.nodes.some(({ name, about }) => name === dependencies.name && !about.fit)) await this.#sendHeartbeat()
     try {
       const hasOtherNodes = dependencies.edges?.mayResend === true || clusterState.nodes.some(({ name }) => name !== dependencies.name)
@@ -447,7 +430,7 @@ export class OwnershipController {
     this.#pending.resend()
   }
 
-  /** Hands over ownership to another node. Commands that have not been applied are then sent to that node. */
+  /** Commands that have not been applied are then sent to the successor. */
   async #handOver(successor: string): Promise<void> {
     this.#dependencies.freshness.markNotOwner()
     this.#peers?.pause()
@@ -463,9 +446,8 @@ export class OwnershipController {
   }
 
   /**
-   * Called when another node has become the owner, or when the state of home is unknown. Right after this call, the
-   * former owner in this process refuses its waiting commands. This node keeps those commands pending, to send them to
-   * the next owner.
+   * Called when another node has become the owner, or when the state of home is unknown. The former owner then refuses
+   * its waiting commands, and this node keeps them pending for the next owner.
    */
   #onOwnershipLost(owner: Owner): void {
     // A node that is shutting down does not take over again, and does not forward commands to another node.
@@ -490,12 +472,11 @@ export class OwnershipController {
     this.#pending.resend()
   }
 
-  /** The reason why a write to this node would fail. Null if a write would succeed, possibly after a change of owner. */
+  /** Null if a write would succeed, possibly after a change of owner. */
   get unreadyReason(): string | null {
     return this.#readiness.reason ?? this.#standby.unreachableReason
   }
 
-  /** Sends the buffered responses to other nodes. */
   flush(): void {
     this.#peers?.flush()
   }
@@ -519,7 +500,7 @@ export class OwnershipController {
   }
 
   async #end(deadline: StopDeadline): Promise<void> {
-    // Wait, because this node may have started to take over home since `resign` asked it to give up ownership.
+    // This node may have started to take over home since `resign` asked it to give up ownership.
     await this.waitForTransition()
     this.#stopGracePeriod.end()
     this.#peers?.pause()

@@ -12,12 +12,8 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 /** Both ends authenticate with the pre-shared key. No certificates are used. */
 const ciphers = 'TLS_AES_128_GCM_SHA256:PSK'
 const minVersion = 'TLSv1.3'
-/** The maximum time for a connecting node to prove that it has the key, in milliseconds. */
 const handshakeTimeoutMs = 5_000
-/**
- * The idle time after which TCP sends keepalive probes, in milliseconds. If the other node's machine disappears,
- * nothing else closes the connection.
- */
+/** If the other node's machine disappears, only TCP's keepalive probes close the connection. */
 const keepAliveDelayMs = 30_000
 const serverOptions = {
   ciphers,
@@ -32,7 +28,6 @@ export interface Address {
   readonly port: number
 }
 
-/** The identity of a connecting node, and its pre-shared key. */
 export interface PeerCredentials {
   readonly identity: string
   readonly psk: Buffer
@@ -54,8 +49,8 @@ export function peerServer({ isOpen, keyFor }: PeerAccess): NonNullable<LinkServ
 }
 
 /**
- * Listens for connections from other nodes. While `isOpen` returns false, new connections are closed, so that those
- * nodes search for the owner elsewhere. Throws 'listen-failed'.
+ * While `isOpen` returns false, new connections are closed, so that those nodes search for the owner elsewhere. Throws
+ * 'listen-failed'.
  */
 export async function listenForPeers(
   link: Link,

@@ -15,12 +15,9 @@ import {
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/**
- * The maximum number of commands that can wait on a node for the owner's response. The owner enforces the app's lower
- * limits, so this limit matters only while there is no owner.
- */
+/** The owner enforces the app's lower limits, so these limits matter only while there is no owner. */
 export const waitingMax = 1_000_000
-/** The maximum total size of the inputs of the waiting commands, in UTF-16 code units. */
+/** The total size of the inputs, in UTF-16 code units. */
 export const waitingUnitsMax = 1024 ** 3
 
 /**
@@ -32,20 +29,13 @@ const failedOwnersMax = 3
 /** The codes of refusals that are issued without checking whether the command was already applied. */
 const notAdmittedCodes: ReadonlySet<string> = new Set(['stopping', 'not-ready'])
 
-/** Forwards commands to the owner, and keeps them pending while no owner can accept them. */
 export interface CommandHolder {
-  /**
-   * Keeps a command that an owner has refused, in order to resend it. Returns false if the refusal should be reported
-   * to the command's caller instead.
-   */
+  /** Keeps a refused command in order to resend it. Returns false if its caller should get the refusal instead. */
   hold(command: PendingCommand, error: HeadraceError): boolean
   /** Returns the error to report to the caller of a command that the owner does not define. Never rejects. */
   unknownCommandError(command: string, unknownError: HeadraceError): Promise<HeadraceError>
   onCommandFinished(): void
-  /**
-   * Computes the key of a command in the same way as the owner. Returns null if the validation is asynchronous, or if
-   * the command is invalid.
-   */
+  /** Computes the key as the owner does. Returns null if the validation is asynchronous, or if the command is invalid. */
   keyOf(message: CommandMessage, sent: Caller['sent']): string | null
 }
 
@@ -82,7 +72,7 @@ export class PendingCommand implements Caller, Taken {
     return this.#message.input.length
   }
 
-  /** The value by which the command is ordered. This is the command's key, or its name if only the owner can compute the key. */
+  /** The command's key, or its name if only the owner can compute the key. */
   get orderingKey(): string {
     if (this.#orderingKey !== null) return this.#orderingKey
     const key = this.#holder.keyOf(this.#message, this.sent)
@@ -98,7 +88,7 @@ export class PendingCommand implements Caller, Taken {
   send(link: Pick<Link, 'take'>): void {
     const message = this.#message
     this.#wasSent = message.again
-    // Mark all later sends as resends, because any owner that has received the command may have applied it.
+    // Any owner that has received the command may have applied it.
     if (!message.again) this.#message = { ...message, again: true }
     this.#handle = link.take(message, this)
     this.#endWait?.(this.#handle)
@@ -114,12 +104,11 @@ export class PendingCommand implements Caller, Taken {
     if (this.#handle !== null) leave(this.#handle)
   }
 
-  /** True if the caller has waited longer than `unavailableMsMax`, the maximum time to wait for an owner. */
   get hasTimedOut(): boolean {
     return performance.now() - this.#receivedAt > unavailableMsMax
   }
 
-  /** Refuses the command. The caller receives `reason` if no owner can have applied the command, and 'outcome-unknown' otherwise. */
+  /** The caller receives `reason` if no owner can have applied the command, and 'outcome-unknown' otherwise. */
   abandon(reason: HeadraceError): void {
     this.refused(this.#message.again ? new HeadraceError('outcome-unknown') : reason)
   }
@@ -149,17 +138,11 @@ export class PendingCommand implements Caller, Taken {
   }
 }
 
-/**
- * The commands that this node holds back because no owner can accept them at the moment. Later commands with the same
- * keys wait behind them.
- */
+/** The commands that no owner can accept at the moment. Later commands with the same keys wait behind them. */
 export class PendingCommands {
   #all: PendingCommand[] = []
   readonly #orderingKeys = new Set<string>()
-  /**
-   * The number of commands whose keys have been added to `#orderingKeys`. Keys are computed lazily, because computing a
-   * key costs as much as accepting a command, and the key is rarely needed.
-   */
+  /** The commands whose keys are in `#orderingKeys`. A key is rarely needed, and costs as much as accepting a command. */
   #indexedCount = 0
   #units = 0
 
@@ -167,7 +150,6 @@ export class PendingCommands {
     return this.#all.length
   }
 
-  /** True if there is no capacity for another pending command. */
   get isFull(): boolean {
     return this.#all.length >= waitingMax || this.#units >= waitingUnitsMax
   }
@@ -177,7 +159,6 @@ export class PendingCommands {
     this.#all.push(command)
   }
 
-  /** Returns true if the command must wait because a pending command has the same ordering key. */
   blocks(command: PendingCommand): boolean {
     if (this.#all.length === 0) return false
     for (const { orderingKey } of this.#all.slice(this.#indexedCount)) this.#orderingKeys.add(orderingKey)
@@ -189,7 +170,7 @@ export class PendingCommands {
     return this.#all.some((command) => command.matches(address))
   }
 
-  /** Removes all pending commands and returns them in their order of arrival. */
+  /** Returns the commands in their order of arrival. */
   takeAll(): PendingCommand[] {
     const all = this.#all.sort((a, b) => a.sequence - b.sequence)
     this.#all = []

@@ -15,22 +15,19 @@ import { Coalescer } from '../std/async/coalescer.ts'
 import { withAbort, withTimeout } from '../std/async/timeout.ts'
 import type { HeartbeatLoop } from './heartbeat-loop.ts'
 
-/** The maximum number of callers that wait for a fresh read of the node list. Further callers get a result based on the previous read. */
+/** Further callers get a result from the previous read of the node list. */
 const waitingMax = 1_000
-/** The minimum time between the starts of two reads of the node list, in milliseconds. Each read also writes a heartbeat. */
+/** Each read of the node list also writes a heartbeat. */
 const refreshGapMs = 25
-/** The maximum time to wait for home to return the node list, in milliseconds. After that time, the previous list is used. */
+/** After this time, the previous list is used. */
 const refreshMsMax = 1_000
-/** The command and query names of a node are ignored once the node has sent no heartbeat for this long, in milliseconds. */
+/** The names of a node without a heartbeat for this long are ignored. */
 const silentMsMax = 5_000
 
 export interface RemoteNameLookupDependencies {
-  /** The name of this node. */
   readonly self: string
   readonly heartbeats: () => Pick<HeartbeatLoop, 'clusterState' | 'failureDetector' | 'probeHome'>
-  /** Returns true if the app on this node defines the command. */
   readonly definesCommand: (command: string) => boolean
-  /** Aborts when this node stops. */
   readonly signal: AbortSignal
 }
 
@@ -59,10 +56,7 @@ export class RemoteNameLookup {
     return isKnown() ? definedElsewhereError('command', command) : unknownError
   }
 
-  /**
-   * Forwards a query to the owner and returns the result. Returns null if no node defines the query. Throws 'not-ready'
-   * if only a standby defines it.
-   */
+  /** Returns null if no node defines the query. Throws 'not-ready' if only a standby defines it. */
   async forwardQuery<Result>(query: string, queryOwner: () => Promise<Result>): Promise<Result | null> {
     const definesQuery = ({ about }: NodeRow): boolean => about.queries?.includes(query) === true
     if (!this.#otherNodes.some(definesQuery)) await this.#refreshFor(query)

@@ -12,21 +12,14 @@ import { waitingMax, waitingUnitsMax } from './pending-command.ts'
 import { connectToPeer } from './peers.ts'
 import { OwnerReachability } from './owner-reachability.ts'
 
-/**
- * A node that cannot reach the owner for this long reports that it is not ready, in milliseconds. A dead owner would
- * have been replaced by then.
- */
+/** After this time the node reports that it is not ready. A dead owner would have been replaced by then. */
 const unreachableMsMax = 5_000
 
-/** The commands that this node holds back and is not currently sending to any owner. */
 export interface PendingQueue {
   readonly size: number
-  /**
-   * Returns true if this node must hold back a command with this name instead of sending it to the owner, for example
-   * because earlier commands are still held back.
-   */
+  /** True if a command with this name must be held back, for example because earlier commands are. */
   mustWait(command: string): boolean
-  /** Resends the pending commands. Called when a new owner is available. */
+  /** Called when a new owner is available. */
   resend(): void
 }
 
@@ -36,21 +29,20 @@ export class StandbyLink {
   readonly #heartbeats: () => HeartbeatLoop
   readonly #reachability = new OwnerReachability()
   #client: LinkClient | null = null
-  /** The id of the owner that the link is connected to. The id changes each time that a node opens home. */
+  /** An owner's id changes each time that a node opens home. */
   #linkedOwner: string | null = null
   /** The id of the owner to which the link's unanswered commands were sent. */
   #sentTo: string | null = null
   /** The last time at which the owner was reachable, or at which this node needed no connection to the owner. */
   #reachedAt = performance.now()
 
-  /** `self` is the name of this node. */
   constructor(self: string, pending: PendingQueue, heartbeats: () => HeartbeatLoop) {
     this.#self = self
     this.#pending = pending
     this.#heartbeats = heartbeats
   }
 
-  /** The link client. Null while the link is closed. */
+  /** Null while the link is closed. */
   get client(): LinkClient | null {
     return this.#client
   }
@@ -86,8 +78,8 @@ export class StandbyLink {
   }
 
   /**
-   * Switches to a new owner. The new owner's version of the app may not define a command that the previous owner left
-   * unanswered. Such a command returns to the queue of unsent commands, so that later commands cannot overtake it.
+   * The new owner's version of the app may not define a command that the previous owner left unanswered. Such a command
+   * returns to the queue of unsent commands, so that later commands cannot overtake it.
    */
   #switchOwner(owner: string): void {
     this.#sentTo = owner
@@ -96,7 +88,7 @@ export class StandbyLink {
     this.#pending.resend()
   }
 
-  /** Checks whether the owner is reachable, and reconnects or refuses the waiting requests if the connection is broken. */
+  /** If the connection is broken, reconnects or refuses the waiting requests. */
   checkReachability(): void {
     const now = performance.now()
     if (!this.#isUnreachable) this.#reachedAt = now
@@ -115,8 +107,8 @@ export class StandbyLink {
   }
 
   /**
-   * Reconnects if home lists a different owner id than the one that the link is connected to. The previous owner may be
-   * paused, and may never report that it has lost ownership.
+   * Reconnects if home lists another owner. The previous owner may be paused, and may never report that it has lost
+   * ownership.
    */
   follow(owner: string | undefined): void {
     if (this.#linkedOwner !== null && this.#linkedOwner !== owner) this.#client?.reconnect()
@@ -126,10 +118,7 @@ export class StandbyLink {
     return this.#client !== null && this.#client.state !== 'owned'
   }
 
-  /**
-   * The reason why this node has been unable to reach the owner for a long time. Null if the owner is reachable, or if
-   * it is too early to give up.
-   */
+  /** Null if the owner is reachable, or if it is too early to give up. */
   get unreachableReason(): string | null {
     if (!this.#isUnreachable || (this.#client?.state !== 'lost' && performance.now() - this.#reachedAt < unreachableMsMax)) return null
     const { clusterState, peerChallenge, lastError } = this.#heartbeats()

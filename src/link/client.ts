@@ -43,44 +43,34 @@ import { withTracing } from './tracing.ts'
 import type { WatchReply } from './watch-contract.ts'
 
 export interface LinkClientOptions {
-  /** Opens a connection to the current owner. Called again for each new owner. Returns null while the owner's address is unknown. */
+  /** Called again for each new owner. Returns null while the owner's address is unknown. */
   readonly connect: () => Socket | null
-  /** How long callers wait while no owner is connected, in milliseconds. */
   readonly unavailableMsMax: number
-  /** The maximum number of commands and requests that may wait for a reply. Further calls are refused with 'overloaded'. */
+  /** Calls beyond this number are refused with 'overloaded'. */
   readonly waitingMax: number
-  /** The maximum total size of the calls that wait for a reply, in UTF-16 code units. Further calls are refused with 'overloaded'. */
+  /** The same limit for the total size of the waiting calls, in UTF-16 code units. */
   readonly waitingUnitsMax: number
   /** True if an owner is about to start. Callers then wait for the first owner instead of being refused. */
   readonly expectsOwner?: boolean
-  /**
-   * Maps the name of a request that runs app code to its maximum number of attempts. The request fails after this many
-   * processes have exited while handling it, because the request may be causing the crashes.
-   */
+  /** By request name: the request fails after this many processes have exited while handling it, because it may be the cause. */
   readonly requestAttemptsMax?: Readonly<Record<string, number>>
   /**
    * If true, a command that several owners have failed to decide for `unavailableMsMax` fails with 'outcome-unknown'. This is
    * for links whose owners no supervisor in this process watches.
    */
   readonly limitsResends?: boolean
-  /** If true, the client pings the owner even while no call is waiting for a reply. */
   readonly pingsWhenIdle?: boolean
-  /** Called when the connection to the owner is lost. */
   readonly onDisconnect?: () => void
 }
 
-/** If the owner takes longer than this to reply to a ping, it may not have read the calls that were sent to it. In milliseconds. */
+/** If the owner takes longer than this to reply to a ping, it may not have read the calls that were sent to it. */
 const unreadMsMax = 200
 /**
- * The maximum number of times that one query is sent to owners that crash before they reply. The owner validates a
- * query's input itself, so the query could be the cause of the crashes. `identify` requests need no limit, because the
- * owner only forwards them to the authenticator.
- *
- * The limit must let a query survive crashes that a command causes. With the default `retries`, one command can crash
- * the owner eight times.
+ * A query could be the cause of an owner's crashes, because the owner validates its input. `identify` needs no limit,
+ * because the owner only forwards it. A query must survive the eight crashes that one command can cause with the
+ * default `retries`.
  */
 const requestAttemptsDefault: Readonly<Record<string, number>> = { ask: 11, watch: 11 }
-/** See `limitsResends`. */
 const commandAttemptsMax = 3
 
 type LinkState = 'starting' | 'owned' | 'away' | 'lost' | 'closed'
@@ -91,37 +81,31 @@ export class LinkClient implements Link {
   metrics: () => Promise<string> = async () => '[]'
   readonly #options: LinkClientOptions
   readonly #socket: ReconnectingSocket
-  /** The calls that await a reply, indexed by call number, in the order in which they were submitted. */
+  /** The calls that await a reply, by call number, in the order of submission. */
   readonly #inFlight = new SequenceMap<OutboundCall>()
   #frames = new FrameWriter()
-  /** Outcomes that arrived during this event loop turn. They are delivered to their callers at the end of the turn. */
+  /** Delivered to their callers at the end of this event loop turn. */
   readonly #pendingOutcomes: { readonly caller: Caller; readonly outcome: Settled }[] = []
   #units = 0
   #lastNumber = 0
   #state: LinkState = 'starting'
   #closeReason: HeadraceError | null = null
   #lostMessage = ''
-  /**
-   * True if the client has given up on calls that may still reach the owner. Reset when a new connection has replaced
-   * the previous connection.
-   */
+  /** True if calls that the client has given up on may still reach the owner. A new connection resets it. */
   #hasAbandonedCalls = false
   #lostTimer: NodeJS.Timeout | undefined
   #flushing = false
   #lastMetrics = '[]'
   /** Equal refusals share one error, because a crowd can cause thousands a second, and each error captures a stack. */
   #lastRefusal: { readonly text: string; readonly error: HeadraceError } | null = null
-  /**
-   * The oldest ping that has no reply yet, and the time when it was sent. The owner reads messages in order, so a reply
-   * proves that it has read all earlier calls.
-   */
+  /** The oldest ping without a reply. The owner reads in order, so a reply proves that it has read all earlier calls. */
   #pendingPing: { readonly number: number; readonly at: number } | null = null
   #described: Deferred<AppDescription> = deferred()
   #description: AppDescription | null = null
 
   constructor(options: LinkClientOptions) {
     this.#options = options
-    // Prevents an unhandled rejection if `describe()` is never called. Callers of `describe()` still receive the error.
+    // Prevents an unhandled rejection if `describe()` is never called. Its callers still receive the error.
     this.#described.promise.catch(() => undefined)
     this.#socket = new ReconnectingSocket({
       connect: options.connect,
@@ -144,7 +128,7 @@ export class LinkClient implements Link {
     return this.#description.identity
   }
 
-  /** The app's limits, or null until an owner has sent the app's description. */
+  /** Null until an owner has sent the app's description. */
   get limits(): Limits | null {
     return this.#description?.limits ?? null
   }
@@ -195,7 +179,7 @@ export class LinkClient implements Link {
     this.#failAll(reason.code === 'owner-changed' ? reason : new HeadraceError('outcome-unknown'), reason)
   }
 
-  /** Fails the waiting calls immediately, because no owner is expected soon. The link still recovers if an owner connects later. */
+  /** Fails the waiting calls at once, because no owner is expected soon. The link still recovers if an owner connects. */
   markLost(reason: HeadraceError, summary = 'The process that handles this request is down and is being restarted.'): void {
     if (this.#state !== 'away') return
     clearTimeout(this.#lostTimer)
@@ -210,7 +194,7 @@ export class LinkClient implements Link {
     this.#socket.reconnect()
   }
 
-  /** Fails the matching commands with 'owner-changed', which returns them to their callers instead of resending them to the next owner. */
+  /** Fails the matching commands with 'owner-changed', instead of resending them to the next owner. */
   returnCommands(shouldReturn: (command: string) => boolean): void {
     for (const call of [...this.#inFlight])
       if (call instanceof OutboundCommand && shouldReturn(call.command)) this.#remove(call.number)?.fail(new HeadraceError('owner-changed'))
@@ -220,16 +204,12 @@ export class LinkClient implements Link {
     return this.#state
   }
 
-  /**
-   * True if the owner may not have read some of the edge's calls yet. Either calls are in flight and the owner is
-   * unresponsive, or calls that the edge has given up on may still reach the owner.
-   */
+  /** True if calls are in flight to an unresponsive owner, or if abandoned calls may still reach the owner. */
   get hasUnreadCalls(): boolean {
     if (this.#inFlight.size === 0) return this.#hasAbandonedCalls
     return this.isUnresponsive
   }
 
-  /** True if no owner is connected, or if a ping has had no reply for more than `unreadMsMax`. */
   get isUnresponsive(): boolean {
     return this.#state !== 'owned' || (this.#pendingPing !== null && performance.now() - this.#pendingPing.at > unreadMsMax)
   }
@@ -301,9 +281,8 @@ export class LinkClient implements Link {
   }
 
   /**
-   * Schedules one socket write per event loop turn, so that the calls from many callers are sent together. Outcomes are
-   * delivered after that write. The owner can then work on its next batch while the edge writes a response for each
-   * outcome.
+   * Writes once per event loop turn, so that many calls are sent together. Outcomes are delivered after that write, so
+   * that the owner works on its next batch while the edge writes the responses.
    */
   #scheduleFlush(): void {
     if (this.#flushing) return
@@ -365,7 +344,7 @@ export class LinkClient implements Link {
       this.#remove(command.number)?.fail(new HeadraceError('outcome-unknown'))
   }
 
-  /** Fails all calls in flight. Commands that an owner may already have applied fail with `uncertainError`. */
+  /** Commands that an owner may already have applied fail with `uncertainError`. */
   #failAll(uncertainError: HeadraceError, reason: HeadraceError): void {
     const all = [...this.#inFlight]
     this.#inFlight.clear()
@@ -377,8 +356,8 @@ export class LinkClient implements Link {
   }
 
   /**
-   * Handles one message from the owner. The message is parsed completely before any caller is notified. If the message
-   * is truncated, its call stays in flight, and the next owner replies to it again.
+   * The message is parsed completely before any caller is notified. If the message is truncated, its call stays in
+   * flight, and the next owner replies to it again.
    */
   #onMessage(frame: Frame, socket: Socket): void {
     const kind = frame.number()
@@ -413,7 +392,7 @@ export class LinkClient implements Link {
   #onWelcome(description: AppDescription): void {
     this.#description = description
     this.#described.resolve(description)
-    // Replace the promise of the app's description, because a restarted owner may have loaded a different version of the app.
+    // A restarted owner may have loaded a different version of the app.
     this.#described = deferred()
     this.#described.resolve(description)
     this.#state = 'owned'
@@ -439,7 +418,7 @@ export class LinkClient implements Link {
   }
 }
 
-/** Returns an error if the text is too large for a frame. The owner would reject such a frame as invalid every time it was resent. */
+/** The owner would reject an oversized frame as invalid every time it was resent. */
 function sizeErrorOf(text: string): HeadraceError | null {
   return fitsFrame(text) ? null : new HeadraceError('body-too-large', `The input has more than ${textBytesMax} bytes.`)
 }

@@ -12,9 +12,8 @@ import { ReplyWriter } from './reply-writer.ts'
 import { callOperation, callRequest } from './forward.ts'
 import { linkVersion, noCallNumber, pingMethod, statuses, toEdge, toOwner } from './protocol.ts'
 
-/** How long to wait for fresh metrics from another edge, in milliseconds. */
 const metricsWaitMsMax = 500
-/** While an edge is sending data, the owner sends it some reply at least this often, in milliseconds. */
+/** While an edge is sending data, the owner sends it some reply at least this often. */
 const replyGapMsMax = 400
 
 export interface ConnectionDependencies {
@@ -33,14 +32,13 @@ export class Connection implements ReplyChannel {
   readonly #dependencies: ConnectionDependencies
   readonly #reader = new FrameReader()
   readonly #frames = new FrameWriter()
-  /** The calls that the owner has received and not yet replied to. The edge may still cancel such a call, or ask to persist it. */
+  /** The calls without a reply. The edge may still cancel such a call, or ask to persist it. */
   readonly #openCalls = new SequenceMap<RemoteCaller | AbortController>()
   readonly #nodeMetrics: () => Promise<string>
   readonly #onHandshake: () => void
   #client: number | null = null
   #flushing = false
   #lastWriteAt = performance.now()
-  /** The metrics that this edge last reported, and the pending request for fresh metrics. */
   #lastMetrics = '[]'
   #pendingMetrics: Deferred<string> | null = null
   #paused = false
@@ -58,7 +56,7 @@ export class Connection implements ReplyChannel {
       } catch {
         socket.destroy()
       }
-      // Send an empty reply as a heartbeat. On a slow network, receiving one large input may take longer than the edge's keepalive timeout.
+      // An empty reply serves as a heartbeat. On a slow network, one large input may take longer than the keepalive timeout.
       if (this.#frames.empty && performance.now() - this.#lastWriteAt >= replyGapMsMax) this.sendReply(noCallNumber, toEdge.result, '')
     })
     socket.on('close', () => {
@@ -84,7 +82,7 @@ export class Connection implements ReplyChannel {
         if (remoteRequest.method === pingMethod) this.sendReply(remoteRequest.number, toEdge.result, '')
         else calls.push(remoteRequest)
       } else {
-        // Start the calls that arrived before this control message from the edge, because the message may refer to one of them.
+        // Start the earlier calls first, because the control message may refer to one of them.
         this.#start(calls.splice(0))
         this.#onControlMessage(kind, frame)
       }
@@ -127,9 +125,8 @@ export class Connection implements ReplyChannel {
       else if (verdict === 'guilty')
         each.refused(new HeadraceError('handler-failed', "The app's process died while it validated this input."))
       else {
-        // This call may have crashed the previous owner, or it comes from an operator. Start it alone, after all earlier calls
-        // from the edge. If a client's call crashes this process, the next owner can then identify it. An operator's call is not
-        // tracked.
+        // This call may have crashed the previous owner, or it comes from an operator. Start it alone, after all
+        // earlier calls, so that the next owner can identify it after a crash. An operator's call is not tracked.
         this.#startAll(together.splice(0), watch, false)
         this.#startAll([each], each.isFromCaller ? watch : undefined, verdict === 'suspect')
       }
@@ -193,8 +190,8 @@ export class Connection implements ReplyChannel {
   }
 
   /**
-   * Requests this edge's metrics as a JSON array. If the edge does not reply in time, returns the metrics that it last
-   * reported. Omitting them would make counters decrease, which looks like a restart.
+   * If the edge does not reply in time, returns the metrics that it last reported. Omitting them would make counters
+   * decrease, which looks like a restart.
    */
   requestMetrics(): Promise<string> {
     if (this.#pendingMetrics === null) {
@@ -218,10 +215,7 @@ export class Connection implements ReplyChannel {
     this.#writer.write(this.#frames.take())
   }
 
-  /**
-   * From now on, the owner starts no new calls from this edge, and sends the edge no refusals. The edge later resends
-   * all unanswered calls to the next owner.
-   */
+  /** Starts no more calls from this edge, and sends no refusals. The edge resends its unanswered calls to the next owner. */
   pause(): void {
     this.#paused = true
   }

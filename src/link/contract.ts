@@ -28,7 +28,7 @@ import type { Activity, CommandFilter, CommandPage, CommandStory, RejectionFilte
 import type { WatchFields, WatchReply } from './watch-contract.ts'
 import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 
-/** How long edges and nodes wait for a new owner before they give up on the calls that they sent to the previous owner, in milliseconds. */
+/** How long edges and nodes wait for a new owner before they give up on the calls that they have sent. */
 export const unavailableMsMax = 30_000
 
 /** A command as it is sent to the owner. Its data is unparsed text, because the edge does not know the app's schemas. */
@@ -41,9 +41,8 @@ export interface CommandMessage extends Sender {
    * has not been validated against the schema.
    */
   readonly input: string
-  /** The trace that the command belongs to, if any (see `parseTraceparent`). */
   readonly traceparent?: string | undefined
-  /** If true, the command waits for capacity instead of being refused while the node is full. Set for the lines of a bulk request. */
+  /** If true, the command waits for capacity instead of being refused. Set for the lines of a bulk request. */
   readonly patient: boolean
   /**
    * If true, the command waits in the waiting room while the next batch is full, within that room's limit. Set for a
@@ -70,10 +69,7 @@ export interface Settled {
  * `take` returns. The methods must not throw.
  */
 export interface Caller {
-  /**
-   * For a remote caller: the id of the edge that sent the command, and the sequence number that the edge assigned to
-   * this call. Both stay the same when the command is resent.
-   */
+  /** For a remote caller: the id of the edge, and its call number. Both stay the same when the command is resent. */
   readonly sent?: readonly [client: number, number: number] | undefined
   /**
    * True if the caller is another node. That node resends the command when it finds a new owner, possibly before this
@@ -83,9 +79,8 @@ export interface Caller {
   /** Called when the outcome is on disk and the command's changes are visible in every database. */
   settled(outcome: Settled): void
   /**
-   * Called when the command is persisted in home and would survive a crash. Only then may the client get a 202
-   * response. This method is called only if the caller has stopped waiting for the outcome, by calling `Taken.keep`. To
-   * get the outcome later, look it up by id.
+   * Called when the command is persisted in home, and only if the caller has called `Taken.keep`. Only then may the
+   * client get a 202 response. To get the outcome later, look it up by id.
    */
   kept(): void
   /** Called if the command was refused. Nothing was stored for the command, unless the error says otherwise. */
@@ -93,10 +88,7 @@ export interface Caller {
 }
 
 export interface Taken {
-  /**
-   * Stops waiting for the outcome, and asks to be notified through `kept` once the command is persisted. If the outcome
-   * is ready first, `settled` is called instead.
-   */
+  /** Stops waiting for the outcome. `kept` is called once the command is persisted, or `settled` if the outcome comes first. */
   keep(): void
   /**
    * Reports that nobody waits for a reply any more. A command in the waiting room is then refused. For any other command,
@@ -112,7 +104,6 @@ export function leave(handle: Taken): void {
   else handle.leave()
 }
 
-/** The state of a command id: done with an outcome, pending, or unknown. */
 export type OutcomeState = ({ readonly state: 'done' } & Settled) | { readonly state: 'pending' } | { readonly state: 'unknown' }
 
 export interface CommandAddress {
@@ -127,10 +118,7 @@ export interface QueryMessage extends Sender {
   readonly query: string
   /** The input as JSON text. */
   readonly input: string
-  /**
-   * The number of times that the node's shared home has timed out (`SharedHome.timeoutCount`). A node sends it to its
-   * reader, which uses new database connections when the number changes.
-   */
+  /** `SharedHome.timeoutCount` of the node. Its reader uses new database connections when the number changes. */
   readonly silences?: number | undefined
   /** The partition whose database the reader uses, if each partition has its own. */
   readonly partition?: number | undefined
@@ -158,21 +146,15 @@ export interface DatabaseConnections {
 /** The facts about an app that an edge needs, because the edge does not load the app itself. */
 export interface AppDescription {
   readonly name: string
-  /** The names of the commands that callers can send. */
   readonly commands: readonly string[]
   readonly queries: readonly string[]
-  /** The settings for identifying callers, or null if the app has no `identify`. */
+  /** Null if the app has no `identify`. */
   readonly identity: IdentityRule | null
-  /** The values of all of the app's limits, by option name. */
   readonly limits: Limits
-  /** The path of the app's data directory. */
   readonly dataDir: string
-  /**
-   * The work recovered at startup. `waiting` counts the stored commands that were still waiting, and `redone` counts
-   * the batches that a crash had left half-applied.
-   */
+  /** At startup, `waiting` stored commands were still waiting, and a crash had left `redone` batches half-applied. */
   readonly recovered: { readonly waiting: number; readonly redone: number }
-  /** A message that states which command rate this machine can sustain. Absent if the machine has enough disk space and memory. */
+  /** Says which command rate this machine can sustain. Absent if the machine has enough disk space and memory. */
   readonly room?: string
   /** Omits files, and the databases for which the user has supplied a pool. */
   readonly connections?: readonly DatabaseConnections[]
@@ -194,17 +176,14 @@ export interface OwnerStatus {
   /** How long a new command is expected to wait, in milliseconds. Estimated from the last few seconds. */
   readonly expectedWaitMs: number
   readonly counts: HomeCounts
-  /** The statistics of the query cache. */
   readonly cache: Readonly<Record<string, unknown>> | null
 }
 
-/** The part of the owner's status that is available without querying a database. */
 export type Readiness = Pick<OwnerStatus, 'state' | 'reason'>
 
 /** The URLs of a node, with the same meaning as in `NodeStatus`. The host 0.0.0.0 means every address of the node's machine. */
 export type NodeAddress = readonly [url: string, operationsUrl?: string | null, ownServer?: true]
 
-/** The status of a node, as reported to operators and load balancers. */
 export interface NodeStatus {
   readonly name: string
   /**
@@ -212,40 +191,32 @@ export interface NodeStatus {
    * clients, or has not yet proved that it uses this home database.
    */
   readonly url: string | null
-  /**
-   * The URL of the node's separate port for /readyz and /admin, if it has one. Null if the node runs inside the user's
-   * own server and has no such port.
-   */
+  /** The separate port for /readyz and /admin. Null if the node runs inside the user's own server and has no such port. */
   readonly operationsUrl?: string | null
   /** Set together with `operationsUrl` if Headrace created the HTTP server, instead of running inside the user's server. */
   readonly ownServer?: true
   /** A 'draining' node should get no new requests, but still handles any that arrive. A 'gone' node has stopped sending heartbeats. */
   readonly state: 'ready' | 'draining' | 'gone'
-  /** True if this node is the owner, which applies the commands. */
   readonly owner: boolean
-  /** A number that increases with every new owner. Null for a standby node. */
+  /** Null for a standby. */
   readonly epoch: number | null
   /**
-   * The number of batches by which the node's query cache is behind, or 0 if it has no cached results. The node catches
-   * up before it returns a cached result.
+   * The batches by which the query cache is behind, or 0 if it is empty. The node catches up before it returns a cached
+   * result.
    */
   readonly lag: number
   /** The version of Headrace that the node runs. */
   readonly version: string
-  /** The time since the node's last heartbeat, in milliseconds. */
   readonly silentMs: number
-  /** The partitions that this node owns. Present only if the app has partitions. */
+  /** The partitions that this node owns. Present if the app has partitions. */
   readonly partitions?: readonly number[]
 }
 
-/**
- * Identifies a dead letter as it was when it was listed. A dead letter that is redriven and fails again has the same
- * `position`, but a new `diedAt`.
- */
+/** A dead letter as it was when it was listed. One that fails again has the same `position`, but a new `diedAt`. */
 export type ListedDeadLetter = Pick<DeadLetter, 'position' | 'diedAt'> & {
   /**
-   * True if a dead letter that blocks this dead letter's key is also part of the redrive. In that case, the limits on
-   * waiting and parked commands do not stop this dead letter from being redriven.
+   * True if the redrive includes a dead letter that blocks this one's key. The limits on waiting and parked commands
+   * then do not apply.
    */
   readonly frees?: boolean
 }
@@ -260,9 +231,9 @@ export interface RedrivePage {
    *   it.
    */
   readonly ends: readonly ('queued' | 'dropped' | 'gone' | 'later')[]
-  /** A message that explains why there was no capacity for a dead letter, or null if there was capacity for all of them. */
+  /** Why there was no capacity for a dead letter, or null if there was capacity for all of them. */
   readonly reason: string | null
-  /** How long this call waited for the previous page of redriven dead letters to be applied, in milliseconds. */
+  /** How long this call waited for the previous page of redriven dead letters to be applied. */
   readonly waitedMs: number
 }
 
@@ -280,7 +251,6 @@ export interface Operations {
   /** Returns the app's OpenAPI document for routes under the given prefix, as JSON text. */
   openapi(prefix: string): Promise<string>
   deadLetters(page: DeadLetterPage): Promise<DeadLetter[]>
-  /** Returns the dead letter at the given position. Throws 'dead-letter-unknown'. */
   deadLetter(position: number): Promise<DeadLetter>
   /**
    * Queues a dead letter again, ahead of the other commands of its key, and resolves with undefined. If the id has been
@@ -304,7 +274,6 @@ export interface Operations {
    * works on a standby node, and fails if home does not respond.
    */
   homeCounts?(): Promise<HomeCounts & { readonly heldKeys: number }>
-  /** Lists the dead events, which are the events that could not be published and were set aside. */
   deadEvents?(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
   /** Queues a dead event to be published again. Throws 'dead-letter-unknown'. */
   redriveEvent?(position: number): Promise<void>
@@ -348,7 +317,6 @@ export interface Operations {
   troubles?(): Promise<Finding[]>
   /** Checks whether this node can open a new connection to each database server. Responds within seconds. */
   databases?(): Promise<Finding[]>
-  /** Lists the nodes that share this home. */
   nodes(): Promise<readonly NodeStatus[]>
   /** Lists the app's partitions, in order. Throws 'route-unknown' if the app has none. */
   partitions?(): Promise<readonly PartitionView[]>
@@ -370,12 +338,9 @@ export interface Operations {
 }
 
 export interface Link {
-  /** Resolves with the app's description once an owner has provided it. Rejects if the app cannot start. */
+  /** Resolves once an owner has provided the description. Rejects if the app cannot start. */
   describe(): Promise<AppDescription>
-  /**
-   * The app's settings for identifying callers, from its description (see `describe`). Throws 'not-ready' until the
-   * description is known, so that no request can skip an identification that the app requires.
-   */
+  /** Throws 'not-ready' until the app's description is known, so that no request can skip a required identification. */
   readonly identity: IdentityRule | null
   /**
    * Calls the app's `identify` to determine the caller. `request` is the request object of the user's own server, and
@@ -400,10 +365,7 @@ export interface Link {
   readonly operations: Operations
 }
 
-/**
- * Describes how an operation or request is forwarded over the link. The name of the operation or request is part of the
- * wire protocol, and is also sent to nodes of other versions.
- */
+/** How an operation or request is forwarded. Its name is part of the wire protocol, and is sent to nodes of other versions. */
 interface RoutingRule {
   /** Which node handles the operation: the node that received it, or the owner of home, which may be another node. */
   readonly by?: 'node' | 'owner'
@@ -463,7 +425,7 @@ export type OwnerOperationName = {
   [Name in OperationName]: (typeof operationTable)[Name]['by'] extends 'owner' ? Name : never
 }[OperationName]
 
-/** The names of the requests, other than commands, that callers can send over the link. Each request has one argument of plain data. */
+/** The requests, other than commands, that callers can send. Each has one argument of plain data. */
 export type RequestName = Exclude<keyof Link, 'describe' | 'identity' | 'take' | 'operations'>
 
 const requestTable: Record<RequestName, RoutingRule> = {
@@ -482,7 +444,7 @@ export const routingRules: Readonly<Record<OperationName | RequestName, RoutingR
 export const isOperation = (name: string): name is OperationName => Object.hasOwn(operationTable, name)
 export const isRequest = (name: string): name is RequestName => Object.hasOwn(requestTable, name)
 
-/** Loads query results that are not cached. Loading runs in the separate reader process, so that it does not block the owner's thread. */
+/** Loads query results that are not cached. It runs in the reader, so that it does not block the owner's thread. */
 export interface QueryLoader {
   /** Runs the query and returns its result as JSON text. Throws 'query-timeout' or 'query-failed'. */
   load(message: QueryMessage, timeoutMs: number): Promise<string>
@@ -490,12 +452,9 @@ export interface QueryLoader {
   indexFindings?(): Promise<Finding[]>
 }
 
-/** Information for a new owner process about how the previous owner process of this node terminated. */
+/** How the previous owner process of this node terminated. */
 export interface PreviousOwner {
-  /**
-   * The positions of the persisted commands that were in the previous owner's batch. Null if this is unknown because
-   * the whole node died.
-   */
+  /** The positions of the persisted commands in its batch. Null if they are unknown because the whole node died. */
   readonly suspects: readonly number[] | null
   /**
    * True if the previous owner process was killed externally, or died while validating an input. If false, its batch
@@ -511,19 +470,15 @@ export interface PreviousOwner {
  */
 export interface BatchObserver {
   /**
-   * Called when a batch starts. The batch contains the commands of `callers`, and the commands that are persisted in
-   * home at `positions`. The next heartbeat must follow within `ms` milliseconds.
+   * The batch has the commands of `callers`, and the persisted commands at `positions`. The next heartbeat must follow
+   * within `ms`.
    */
   batchStarted(callers: readonly Caller[], positions: readonly number[], ms: number): void
-  /** Reports that a long batch is still making progress. The next heartbeat must follow within `ms` milliseconds. */
+  /** Reports that a long batch is still making progress. The next heartbeat must follow within `ms`. */
   heartbeat(ms: number): void
-  /**
-   * Called when the commit starts, or when a transaction begins on SQLite files. No heartbeat deadline applies, because
-   * this takes as long as the disk needs.
-   */
+  /** Called when a commit starts, or a transaction begins on SQLite files. No deadline applies, because the disk may be slow. */
   commitStarted(): void
-  /** Called between batches when the owner starts to persist commands in a SQLite home. `batchEnded` is called when that has finished. */
+  /** Called between batches when commands start to be persisted in a SQLite home. `batchEnded` follows. */
   persistStarted?(): void
-  /** Called when the batch has finished, whether it succeeded or failed. */
   batchEnded(): void
 }

@@ -3,14 +3,14 @@ import { formatElapsed } from '../std/text/format.ts'
 import { errorMessage, fieldOf } from '../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
 
-/** The severity of a finding. 'unknown' means that the check could not determine a result, which never counts as healthy. */
+/** 'unknown' means that the check could not determine a result, which never counts as healthy. */
 export type Level = 'ok' | 'info' | 'warn' | 'error' | 'unknown'
 
 export interface Finding {
-  /** The name of the check. It is stable, so programs can rely on it. */
+  /** The name is stable, so programs can rely on it. */
   readonly check: string
   readonly level: Level
-  /** A description of what the check found, including the measured values. */
+  /** What the check found, including the measured values. */
   readonly found: string
   /** The recommended action. Absent for the level 'ok'. For 'info', the action is only a suggestion. */
   readonly remedy?: string
@@ -37,13 +37,11 @@ export function reportOf(findings: readonly Finding[]): Report {
   return { ok: errors + unknown === 0, errors, warnings, unknown, findings }
 }
 
-/** The response to a probe, or the reason why the probe got no response. */
 export type ProbeResult<T> = { readonly answer: T } | { readonly reason: string; readonly error: unknown }
 
-/** The maximum number of characters that a finding quotes from an error message. */
 export const quotedCharactersMax = 300
 
-/** Runs a probe with a timeout of `ms`. Never rejects. If the timeout expires, the result's `error` is `timedOut`. */
+/** Never rejects. If the timeout expires, the result's `error` is `timedOut`. */
 export async function runProbe<T>(request: () => Promise<T>, ms: number): Promise<ProbeResult<T>> {
   try {
     const result = await withTimeout(request(), ms)

@@ -46,7 +46,6 @@ export interface FlowStep extends Step {
   readonly followsGap: boolean
 }
 
-/** The steps that follow from one command. */
 export interface Flow {
   /** At most 100 steps, each followed by its descendants. The most urgent steps are always among them. */
   readonly steps: readonly FlowStep[]

@@ -75,7 +75,6 @@ export interface FollowUpMetrics {
   readonly isPerformPaused: boolean
 }
 
-/** What is due from a given time on. */
 export interface Agenda {
   /** The follow-ups in order of the time at which the owner next handles them. */
   readonly followUps: readonly FollowUpView[]

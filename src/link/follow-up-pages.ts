@@ -6,7 +6,7 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { FollowUpSearch } from './follow-up-contract.ts'
 
-/** A partial search reads no further part after this many milliseconds, so that it ends well within the timeout of a request. */
+/** A partial search reads no further part after this time, so that it ends well within the timeout of a request. */
 export const partialSearchMs = 500
 /** The follow-up with which a page reaches this size as JSON is the last one. */
 const pageBytesMax = 4 * 1024 ** 2

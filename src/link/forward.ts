@@ -7,7 +7,6 @@ import { type Link, type OperationName, type Operations, operationNames, type Re
 
 type Call = (...args: readonly unknown[]) => Promise<unknown>
 
-/** Creates an object with the named operations, each of which delegates to `handle`. */
 export function createOperations<Name extends OperationName>(
   names: readonly Name[],
   handle: (name: Name, args: readonly unknown[]) => Promise<unknown>,
@@ -38,10 +37,7 @@ export function callRequest(link: Link, name: RequestName, argument: unknown, co
   return (link[name] as Call)(argument, context)
 }
 
-/**
- * Returns a link that forwards each call to the link that `getLink` returns at that time. If `getLink` throws, the call
- * fails with that error.
- */
+/** Forwards each call to the link that `getLink` returns at that time. If `getLink` throws, the call fails with that error. */
 export function forward(getLink: () => Link): Omit<Required<Link>, 'identity'> & { readonly operations: Required<Operations> } {
   const forwardRequest = (name: RequestName): Call => {
     // This function is not `async`, because that would allocate an extra promise for every query.

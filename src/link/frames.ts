@@ -14,20 +14,13 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 
 const headBytes = 8
-/** The maximum size of a frame, in bytes. A larger frame is rejected as invalid. */
+/** A larger frame is rejected as invalid. */
 const frameBytesMax = 256 * 1024 * 1024
-/** The maximum size of one string, in bytes. It leaves space in the frame for the messages that precede the string. */
+/** Leaves space in the frame for the messages that precede the string. */
 export const textBytesMax = frameBytesMax - 1024 * 1024
-/**
- * A writer starts a new frame (a group of messages sent in one socket write) once the strings in the current frame have
- * this many UTF-16 code units in total.
- */
 const frameUnits = 64 * 1024
 
-/**
- * Returns true if the string fits in a frame. A UTF-16 code unit takes at most three bytes in UTF-8, so only very long
- * strings need to be measured.
- */
+/** A UTF-16 code unit takes at most three bytes in UTF-8, so only very long strings need to be measured. */
 export const fitsFrame = (text: string): boolean => text.length * 3 <= textBytesMax || Buffer.byteLength(text) <= textBytesMax
 
 export class FrameWriter {
@@ -35,7 +28,6 @@ export class FrameWriter {
   #text = ''
   #completeFrames: Buffer[] = []
 
-  /** Starts a new message of the given kind. */
   begin(kind: number): void {
     if (this.#text.length >= frameUnits) this.#close()
     this.#numbers.push(kind)
@@ -55,7 +47,6 @@ export class FrameWriter {
     return this.#numbers.length === 0 && this.#completeFrames.length === 0
   }
 
-  /** Returns all messages written since the previous call, encoded as frames. */
   take(): Buffer {
     this.#close()
     const frames = this.#completeFrames
@@ -80,7 +71,7 @@ export class FrameWriter {
   }
 }
 
-/** A decoded frame. Its values must be read in the order in which they were written. Reading past the end throws 'link-broken'. */
+/** Values must be read in the order in which they were written. Reading past the end throws 'link-broken'. */
 export class Frame {
   readonly #numbers: DataView
   readonly #text: string

@@ -34,14 +34,14 @@ export interface CommandSummary {
   readonly at: number
   /** Null if only the outcome is known, which does not include the key. */
   readonly key: string | null
-  /** The time from acceptance to the outcome, in milliseconds. After a redrive, the time starts again. Null if it is not known. */
+  /** The time from acceptance, or from the last redrive, to the outcome. Null if it is not known. */
   readonly ms: number | null
 }
 
 export interface CommandPage {
   /** The matching commands, newest first. */
   readonly commands: readonly CommandSummary[]
-  /** The number of commands that were examined for this page. One page examines a bounded number, so it may be short or empty. */
+  /** The number of commands that were examined. It is bounded, so a page may be short or empty. */
   readonly scanned: number
   /** Continues the search with older commands. Null if there are none. */
   readonly older: string | null
@@ -51,7 +51,7 @@ export interface FailedAttempt extends Omit<FollowUpFailure, 'stack'> {
   readonly at: number
   /** 'perform' for a call of `perform`, and 'run' for the handlers of the command. */
   readonly step: 'run' | 'perform'
-  /** The class of the thrown error, its causes, and the frames of its stack that are in the app's code. One entry per line. Null if no error was thrown. */
+  /** The thrown error's class, causes and stack frames in the app's code, one per line. Null if nothing was thrown. */
   readonly origin: string | null
   /** Counts the attempts of the step from 1. */
   readonly attempt: number
@@ -89,7 +89,7 @@ export interface CommandStory extends CommandSummary {
   readonly scheduled: readonly FollowUpView[]
   /** The position of the first command of the flow, if this command is a later step and its cause is known. */
   readonly root?: number | undefined
-  /** The follow-ups at every depth, in all partitions. Absent unless the command has committed, and if the owner runs an earlier release. */
+  /** Covers all partitions. Absent unless the command has committed, and if the owner runs an earlier release. */
   readonly flow?: Flow | undefined
 }
 
@@ -129,14 +129,14 @@ export interface ActivitySample {
   readonly rejected: number
   readonly failed: number
   readonly refused: number
-  /** The time from acceptance to the outcome, in milliseconds. Null if no command has finished. */
+  /** The time from acceptance to the outcome. Null if no command has finished. */
   readonly p50Ms: number | null
   readonly p99Ms: number | null
   /** The mean number of commands in a batch. Null if no batch has committed. */
   readonly batchSize: number | null
   /** The number of accepted commands that have no outcome, in memory, in home or in the command queue. */
   readonly backlog: number
-  /** The most callers in the waiting room, and their longest wait in milliseconds. Absent if the owner runs an earlier release. */
+  /** The most callers in the waiting room, and their longest wait. Absent if the owner runs an earlier release. */
   readonly roomSize?: number
   readonly roomMs?: number
 }
@@ -146,22 +146,21 @@ export interface CommandActivity {
   readonly perSecond: number
   /** The fraction of the elapsed time that the owner spent in the handlers of this command, from 0 to 1. */
   readonly share: number
-  /** The owner's time for one attempt, in milliseconds. */
+  /** The owner's time for one attempt. */
   readonly handlerMs: number
-  /** The time from acceptance to the outcome among the latest commands, in milliseconds. Null if none of them has this name. */
+  /** The time from acceptance to the outcome among the latest commands. Null if none of them has this name. */
   readonly p50Ms: number | null
   readonly p99Ms: number | null
-  /** The mean duration of the recent calls of `perform`, in milliseconds. Null if there were none. */
+  /** The mean duration of the recent calls of `perform`. Null if there were none. */
   readonly performMs: number | null
 }
 
 export interface QueryActivity {
   readonly query: string
   readonly perSecond: number
-  /** The mean and the longest time to respond, in milliseconds. */
+  /** The mean and the longest time to respond. */
   readonly meanMs: number
   readonly maxMs: number
-  /** The number of calls that have failed. */
   readonly failed: number
 }
 
@@ -171,7 +170,10 @@ export interface Activity {
   readonly now: number
   /** The samples that ended after the requested time, oldest first. The owner keeps the last 15 minutes. */
   readonly samples: readonly ActivitySample[]
-  /** The ten most frequent keys among the latest commands of the last minute. `share` is the fraction of these commands. A key that occurs only once is left out. */
+  /**
+   * The ten most frequent keys among the latest commands of the last minute, and their share. Single occurrences are
+   * left out.
+   */
   readonly hotKeys: readonly { readonly key: string; readonly share: number; readonly perSecond: number }[]
   /** The commands of the last minute, sorted by `share`, highest first. */
   readonly commands: readonly CommandActivity[]

@@ -5,36 +5,29 @@ import { type Caller, type CommandMessage, routingRules, isRequest, type Link, t
 import { protocolError, fitsFrame, type Frame, textBytesMax } from './frames.ts'
 import { commandFlags, serializeError, toEdge } from './protocol.ts'
 
-/** A command or request for which an edge awaits a reply. */
 export interface InboundCall {
   readonly number: number
-  /** The command name, or null if this call is not a command. */
+  /** Null if this call is not a command. */
   readonly command: string | null
   /** True if this call may have been resent after the previous owner started to validate it. */
   readonly mayBeResent: boolean
-  /**
-   * True if the call comes from a client of the app. False for an operator's call, which may take longer than a schema
-   * validation is allowed to.
-   */
+  /** False for an operator's call, which may take longer than a schema validation is allowed to. */
   readonly isFromCaller: boolean
   start(suspect: boolean): void
   refused(error: HeadraceError): void
 }
 
-/** The connection on which a call arrived, and on which its reply is sent. */
 export interface ReplyChannel {
   readonly client: number
   readonly isToNode: boolean
-  /** Registers a call, so that the edge can later cancel it or ask to persist it. */
   trackCall(number: number, open: RemoteCaller | AbortController): void
-  /** Executes a request and returns its result. Throws 'link-broken' if this version does not know the method. */
+  /** Throws 'link-broken' if this version does not know the method. */
   call(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown>
   sendOutcome(number: number, outcome: Settled): void
   sendPersisted(number: number): void
   sendReply(number: number, kind: typeof toEdge.result | typeof toEdge.refused, text: string): void
 }
 
-/** Represents, in the owner's process, a caller whose command arrived from an edge. */
 export class RemoteCaller implements Caller, InboundCall {
   readonly number: number
   handle: Taken | null = null
@@ -132,10 +125,7 @@ export class RemoteRequest implements InboundCall {
     )
   }
 
-  /**
-   * Sends the result, or an error if the result is too large for a frame. The edge would reject an oversized frame as
-   * invalid and then repeat the request.
-   */
+  /** An oversized result becomes an error. The edge would reject its frame as invalid, and then repeat the request. */
   #sendResult(result: unknown): void {
     let text: string
     try {

@@ -4,31 +4,23 @@
  */
 
 /**
- * Observes the validation of calls that are passed to the owner. Validation runs the app's schemas and key functions,
- * which may never return. `client` identifies an edge, and `number` identifies a call of that edge. Both stay the same
- * when the edge resends the call to the next owner.
+ * Validation runs the app's schemas and key functions, which may never return. `client` identifies an edge, and
+ * `number` identifies a call of that edge. Both stay the same when the edge resends the call to the next owner.
  */
 export interface ValidationTracker {
   validationStarted(client: number, numbers: readonly number[]): void
-  /**
-   * Called before each input is validated when several inputs are validated together, so that each input gets its full
-   * validation timeout. For the input of a command, the timeout of that command applies.
-   */
+  /** Called before each of several inputs, so that each gets its full timeout. For a command, that command's timeout applies. */
   nextInput?(command: string | null): void
   validationEnded(): void
-  /**
-   * True if a crash can still be traced to the input that is being validated, even after the validation code has passed
-   * an `await`. This applies only to an input that is validated alone.
-   */
+  /** True if a crash can be traced to the input even after an `await`. This applies only to an input that is validated alone. */
   readonly tracksAsync?: boolean
 }
 
 let currentValidation: readonly [client: number, numbers: readonly number[]] | null = null
 
 /**
- * Runs `validate`, and tells the tracker which calls from an edge are being validated, so that a crash can be traced to
- * its input. Then restores the previously tracked calls. Validations can nest, because validating a command may require
- * computing the keys of commands queued before it.
+ * Runs `validate` with these calls tracked, and then restores the previously tracked calls. Validations can nest,
+ * because validating a command may require the keys of commands queued before it.
  */
 export function trackValidation<T>(
   tracker: ValidationTracker | undefined,
@@ -37,8 +29,7 @@ export function trackValidation<T>(
   validate: () => T,
 ): T {
   const before = currentValidation
-  // Skip recording that these calls are being validated if an enclosing validation has already recorded it. That is the case for
-  // calls that arrived together.
+  // An enclosing validation has already recorded the calls that arrived together.
   if (before?.[0] === client && numbers.every((number) => before[1].includes(number))) return validate()
   currentValidation = [client, numbers]
   tracker?.validationStarted(client, numbers)

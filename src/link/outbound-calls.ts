@@ -5,7 +5,7 @@ import { type Caller, type CommandMessage, routingRules, type OperationName, typ
 import type { FrameWriter } from './frames.ts'
 import { commandFlags, toOwner } from './protocol.ts'
 
-/** The error for a non-idempotent request whose owner exited before replying. Such a request is never resent. */
+/** The error for a non-idempotent request, which is never resent. */
 export const ownerExitedError = (): HeadraceError =>
   new HeadraceError('not-ready', 'The owner exited before it replied. Check whether the operation was carried out.')
 
@@ -31,7 +31,6 @@ export class OutboundCommand implements OutboundCall, Taken {
   readonly #client: WaitEndSender
   readonly #message: CommandMessage
   #waitEnd: WaitEnd | null = null
-  /** The number of times that the command has been sent. */
   attempts = 0
   /** The time when the command first lost its connection to an owner, on the monotonic clock. */
   interruptedAt: number | undefined
@@ -51,7 +50,6 @@ export class OutboundCommand implements OutboundCall, Taken {
     return this.#message.command
   }
 
-  /** True if the command has been sent to the current owner or to a previous owner. */
   get mayHaveRun(): boolean {
     return this.attempts > 0 || this.#message.again
   }
@@ -101,7 +99,6 @@ export class OutboundRequest implements OutboundCall {
   readonly method: OperationName | RequestName
   readonly reply: Deferred<string>
   readonly #argsJson: string
-  /** The number of times that the request has been sent. */
   attempts = 0
 
   constructor(number: number, method: OperationName | RequestName, argsJson: string, reply: Deferred<string>) {

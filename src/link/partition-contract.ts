@@ -31,14 +31,13 @@ export interface NamedFollowUp {
   readonly isByTenant: boolean
   readonly partition: number
   readonly routingValue: string
-  /** The time since the follow-up was stored, in whole milliseconds. */
   readonly ageMs: number
 }
 
 /** What operators see of one partition. The figures are as old as the last heartbeat of the partition's owner. */
 export interface PartitionView {
   readonly partition: number
-  /** The name of the node that owns the partition, or null if no node does. */
+  /** Null if no node owns the partition. */
   readonly owner: string | null
   /**
    * - 'ready': the partition accepts commands.
@@ -46,7 +45,6 @@ export interface PartitionView {
    * - 'unavailable': a command that is sent to this node would fail. `problem` gives the reason.
    */
   readonly state: 'ready' | 'waiting' | 'unavailable'
-  /** The number of accepted commands that have no outcome yet. */
   readonly backlog: number
   /** The number of commands per second that got an outcome in the last five seconds. */
   readonly perSecond: number

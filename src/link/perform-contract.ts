@@ -4,7 +4,6 @@ import type { FollowUpFailure } from '../home/follow-up-contract.ts'
 import type { QueryMessage } from './contract.ts'
 import type { Sender } from '../app/identify-caller.ts'
 
-/** One call of `perform`, as plain data. */
 export interface PerformCall extends Sender {
   readonly command: string
   readonly id: string
@@ -26,10 +25,9 @@ export type PerformEnd = (
   readonly overrun?: Promise<void> | undefined
 }
 
-/** How long an aborted call gets to clean up before its process is ended, in milliseconds. */
+/** How long an aborted call gets to clean up before its process is ended. */
 export const cleanUpMsMax = 500
 
-/** What the owner provides to a call of `perform`. */
 export interface PerformHost {
   /** Aborts when the owner gives up all of its calls. It then ignores how they end. */
   readonly signal: AbortSignal

@@ -1,15 +1,12 @@
 /**
  * Defines the messages of the link, in both directions. Each message starts with its kind. In a message about a command
- * or request, the kind is followed by the call number that the edge assigned.
+ * or request, the kind is followed by the *call number* that the edge assigned.
  */
 import { type ErrorCode, errorTable } from '../std/errors/error-table.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 
-/**
- * The protocol version, which must change whenever a message format changes. An edge and an owner with different
- * protocol versions cannot communicate.
- */
+/** Must change whenever a message format changes. An edge and an owner with different versions cannot communicate. */
 export const linkVersion = 5
 
 /** A call number that is never assigned. A reply with this number only shows that the owner is still reading from the edge. */
@@ -18,9 +15,9 @@ export const noCallNumber = 0
 export const toOwner = {
   /** The handshake. Fields: protocol version, client id. The client id stays the same when the edge reconnects. */
   hello: 1,
-  /** Submits a command. Fields: call number, flags, command name, id, tenant, caller, input, traceparent (empty if there is none). */
+  /** Fields: call number, flags, command name, id, tenant, caller, input, traceparent (empty if there is none). */
   command: 2,
-  /** Asks the owner to persist a command. Field: the call number that the edge assigned when it submitted the command. */
+  /** Asks the owner to persist a command. Field: call number. */
   persist: 3,
   /** Sends a request or operation. Fields: call number, method name, arguments as JSON. */
   request: 4,
@@ -35,28 +32,19 @@ export const commandFlags = { patient: 1, again: 2, suspect: 4, prompt: 8 } as c
 export const toEdge = {
   /** The reply to the handshake. Field: the app's description as JSON. */
   welcome: 1,
-  /**
-   * Delivers a command's outcome. Fields: the call number that the edge assigned, the outcome's status as an index into
-   * `statuses`, and the outcome document.
-   */
+  /** Fields: call number, the outcome's status as an index into `statuses`, outcome document. */
   settled: 2,
-  /** Confirms that a command is persisted. Field: the call number that the edge assigned to the command. */
+  /** Field: call number. */
   persisted: 3,
-  /** Reports that a command or request was refused. Fields: call number, error as JSON. */
+  /** Fields: call number, error as JSON. */
   refused: 4,
-  /**
-   * Delivers a request's result. Fields: call number, result as JSON. The result is plain text instead if its routing
-   * rule in `contract.ts` sets `text`.
-   */
+  /** Fields: call number, result as JSON, or as plain text if its routing rule in `contract.ts` sets `text`. */
   result: 5,
   /** Asks the edge for its metrics, because another edge has requested the metrics of the whole node. */
   requestMetrics: 6,
 } as const
 
-/**
- * The method name of a ping, a request that only asks for a reply. An owner of an earlier version refuses the request,
- * which also proves that it is alive.
- */
+/** A ping only asks for a reply. An owner of an earlier version refuses it, which also proves that it is alive. */
 export const pingMethod = 'alive'
 
 export const statuses = ['committed', 'rejected', 'failed'] as const

@@ -5,28 +5,22 @@ import { Lifetime } from '../std/async/lifetime.ts'
 import { type Frame, FrameReader, FrameWriter } from './frames.ts'
 import { linkVersion, toOwner } from './protocol.ts'
 
-/** The delay between two attempts to connect to an owner, in milliseconds. */
 const reconnectMs = 10
 /**
- * The maximum delay between connection attempts, in milliseconds. The delay grows by 10% each time a peer accepts the
- * connection but does not complete the handshake. Such a peer may be about to become the owner, or may run an
- * incompatible version and never complete it.
+ * The delay grows by 10% each time a peer accepts the connection but does not complete the handshake. Such a peer may
+ * be about to become the owner, or may run an incompatible version and never complete it.
  */
 const reconnectMsMax = 250
 const pingEveryMs = 200
 const silentMsMax = 5_000
 
 export interface ReconnectingSocketDependencies {
-  /** Opens a socket to the owner. Returns null while the owner's address is unknown. */
+  /** Returns null while the owner's address is unknown. */
   readonly connect: () => Socket | null
   /** Reads one message from the frame. If this callback throws, the connection is closed. */
   readonly onMessage: (frame: Frame, socket: Socket) => void
-  /**
-   * Pings the owner for `startKeepalive`. Returns false if no reply is expected, which means that no call is waiting
-   * and no ping was sent.
-   */
+  /** Returns false if no call is waiting, so that no ping was sent and no reply is expected. */
   readonly sendPing: () => boolean
-  /** Called each time a connection closes. */
   readonly onClose: () => void
 }
 
@@ -78,7 +72,6 @@ export class ReconnectingSocket {
     startKeepalive(socket, sendPing)
   }
 
-  /** Records that an owner has completed the handshake, which resets the reconnect delay. */
   markHandshakeDone(): void {
     this.#failedHandshakes = 0
   }

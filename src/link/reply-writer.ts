@@ -8,24 +8,18 @@
 import type { Socket } from 'node:net'
 import { Lifetime } from '../std/async/lifetime.ts'
 
-/** The maximum size of one socket write, in bytes. A socket reports progress only when a whole write has completed. */
+/** A socket reports progress only when a whole write has completed. */
 const chunkBytesMax = 1024 * 1024
-/** If an edge has more than this many bytes of unread replies, the owner stops reading from that edge. */
 const unreadBytesMax = 64 * 1024 * 1024
-/**
- * While backpressure is applied to an edge: how often its progress is checked, and how long it may take to read one
- * chunk, in milliseconds.
- */
+/** Under backpressure: how often the edge's progress is checked, and how long it may take to read one chunk. */
 const pollEveryMs = 1_000
 const chunkMsMax = 10_000
 
 export class ReplyWriter {
   readonly #socket: Socket
-  /** Reply data that has not been passed to the socket yet. */
   #chunks: Buffer[] = []
-  /** The total size of the queued chunks and of the write in progress, in bytes. */
+  /** Counts the queued chunks and the write in progress. */
   #bytes = 0
-  /** Set while reading from the edge is paused because the edge has too many unread replies. */
   #backpressure: Lifetime | null = null
   /** Count polls without progress instead of measuring elapsed time, because this process itself may have been paused. */
   #stalledPolls = 0

@@ -15,13 +15,12 @@ import { inheritPermissions } from '../std/os/private-files.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import type { Link } from './contract.ts'
 
-/** How long an edge may take to read its final replies when the server closes, in milliseconds. A paused edge would never read them. */
+/** How long an edge may take to read its final replies when the server closes. A paused edge would never read them. */
 const endMsMax = 2_000
 
 export interface LinkServerOptions extends Pick<ConnectionDependencies, 'watch' | 'past' | 'toNodes'> {
-  /** The address to listen on: a Unix socket path, a pipe name, or a host and port. */
   readonly at: Pick<ListenOptions, 'path' | 'host' | 'port'>
-  /** Creates the server that accepts connections. Default: a plain server that accepts any client that can reach it. */
+  /** Default: a plain server that accepts any client that can reach it. */
   readonly createServer?: (accept: (socket: Socket) => void) => Server
 }
 
@@ -32,7 +31,7 @@ export class LinkServer {
   readonly #connections = new Set<Connection>()
   readonly #lifetime = new Lifetime()
 
-  /** Starts the server, and resolves when edges can connect. */
+  /** Resolves when edges can connect. */
   static async open(link: Link, options: LinkServerOptions): Promise<LinkServer> {
     const server = new LinkServer({ ...options, link, description: JSON.stringify(await link.describe()) })
     await server.acceptAt(options)
@@ -55,8 +54,7 @@ export class LinkServer {
       this.#connections.add(connection)
       socket.on('close', () => this.#connections.delete(connection))
     })
-    // Keep the 'error' listener after startup, because a failure to accept a connection also emits 'error'. That error can be
-    // ignored, since the edge retries.
+    // Keep the 'error' listener after startup. A failed accept also emits 'error', which is harmless, since the edge retries.
     await new Promise<void>((resolve, reject) => server.on('error', reject).listen(at, resolve))
     if (this.#lifetime.isClosed) server.close()
     else this.#servers.push(server)
@@ -64,7 +62,7 @@ export class LinkServer {
     return portOf(server)
   }
 
-  /** The TCP port, or 0 if the server does not listen on a TCP port. */
+  /** 0 if the server does not listen on a TCP port. */
   get port(): number {
     return portOf(this.#servers[0])
   }
@@ -93,10 +91,7 @@ export class LinkServer {
     })
   }
 
-  /**
-   * Closes the earlier connections of a node that has reconnected. The node has abandoned those connections, so calls
-   * that still arrive on them are obsolete.
-   */
+  /** A node that has reconnected has abandoned its earlier connections, so calls that still arrive on them are obsolete. */
   #dropEarlier(newest: Connection): void {
     if (this.#dependencies.toNodes !== true) return
     for (const connection of this.#connections) {
@@ -105,7 +100,6 @@ export class LinkServer {
     }
   }
 
-  /** Collects the metrics of the owner and of all edges except the requester. */
   async #collectMetrics(requester: Connection): Promise<string> {
     const others = [...this.#connections].filter((connection) => connection !== requester)
     return joinMetrics(
@@ -114,7 +108,6 @@ export class LinkServer {
   }
 }
 
-/** Merges the metrics of several processes, each a JSON array, into one JSON array. */
 export function joinMetrics(lists: readonly string[]): string {
   const items = lists.map((list) => list.slice(1, -1)).filter((text) => text !== '')
   return `[${items.join()}]`

@@ -13,7 +13,7 @@ import { Lifetime } from '../std/async/lifetime.ts'
 const workShares = { requests: 0.5, handovers: 0.8, work: 0.9 } as const
 /** The end of each step that closes something, as a share of the time after `work`. The rest is for the process to exit. */
 const closeShares = { home: 0.4, partitions: 0.55, owner: 0.7, connections: 0.8, end: 0.9 } as const
-/** A shorter `stopTimeoutMs` limits only the waits for work, because even an idle node needs time to close. In milliseconds. */
+/** A shorter `stopTimeoutMs` limits only the waits for work, because even an idle node needs time to close. */
 const totalMsMin = 2_000
 
 type Step = keyof typeof workShares | keyof typeof closeShares
@@ -52,7 +52,7 @@ export class StopDeadline {
     this.#beforeStop.end()
   }
 
-  /** Calls `listener` when the stop begins, or at once if it has begun. Returns a function that removes the listener. */
+  /** Calls `listener` at once if the stop has begun. Returns a function that removes the listener. */
   onBegin(listener: () => void): () => void {
     return this.#beforeStop.onClose(listener)
   }

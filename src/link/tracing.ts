@@ -2,7 +2,7 @@
 import { hasSubscribers, publish } from '../std/diagnostics.ts'
 import type { Caller, CommandMessage, Link } from './contract.ts'
 
-/** Wraps the link's `take` method, which submits a command to the owner, so that tracing subscribers see each command first. */
+/** Wraps `take`, so that tracing subscribers see each command first. */
 export function withTracing(take: Link['take']): Link['take'] {
   return (message, caller) => {
     if (!hasSubscribers('headrace:request')) return take(message, caller)

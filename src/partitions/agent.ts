@@ -56,17 +56,14 @@ import { QueryRouting } from './query-routing.ts'
 import { Router } from './router.ts'
 import { describeApp } from '../operate/app-description.ts'
 
-/** The longest time between two updates of the placement, and the longest wait of an edge for new routes, in milliseconds. */
+/** The longest time between two updates of the placement, and the longest wait of an edge for new routes. */
 const updateMs = 200
-/** The interval at which a start or a stop checks whether it can go on, in milliseconds. */
 const pollMs = 20
-/** A start waits this long for all partitions to get an owner, in milliseconds. After that, the node goes on without the rest. */
+/** A start waits this long for all partitions to get an owner, and then goes on without the rest. */
 const startMsMax = 120_000
-/** An edge's report of unread calls counts for this long, in milliseconds. The edge repeats the report while it holds. */
+/** An edge's report of unread calls counts for this long. The edge repeats the report while it holds. */
 const unreadReportMs = 500
-/** A start waits this long for a shard to describe its tables, in milliseconds. */
 const shardCheckMsMax = 10_000
-/** The maximum time to wait for idle queue engines to close, in milliseconds. */
 const closeMsMax = 500
 
 export class Agent implements RunningApp {

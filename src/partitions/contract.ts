@@ -6,7 +6,6 @@ import type { ClusterHealthMetrics } from '../link/health-contract.ts'
 import type { DetectedProblem } from '../operate/doctor/problem-log.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 
-/** What the process of a partition needs to know, as plain data. */
 export interface PartitionLaunch {
   readonly partition: Partition
   /** The pre-shared key for the edges of other nodes, in base64url. */
@@ -51,7 +50,6 @@ export interface Membership extends Pick<Operations, 'nodes' | 'drain' | 'reache
   readonly httpAddress?: NodeAddress | null
   /** The members of this node's announcement that depend on the databases. */
   readonly self: Pick<Announcement, 'joined' | 'unreachable'> & { readonly isDraining: boolean }
-  /** The other live nodes. */
   readonly others: readonly LiveNode[]
   /** True if another node may hold commands that their owner has not received yet. */
   readonly mayHaveUndeliveredCommands: boolean
@@ -69,14 +67,12 @@ export interface Membership extends Pick<Operations, 'nodes' | 'drain' | 'reache
   /** False during and shortly after an outage of the partition's database. The announcements are then no reason to start a process. */
   isSteady(index: number): boolean
   healthMetrics(): Promise<ClusterHealthMetrics | null>
-  /** Returns the problems of the nodes, for the log. */
   detectProblems?(): DetectedProblem[]
   /** Returns the keys of the cached results that any partition has invalidated since the last call. Null stands for all keys. */
   invalidatedKeys?(): Promise<readonly string[] | null>
   close(): Promise<void>
 }
 
-/** What a membership needs from the agent. */
 export interface Member {
   announcement(): Announcement
   /** Returns true if this node has sent commands that their owner may not have received. */

@@ -15,9 +15,7 @@ import { Lifetime } from '../std/async/lifetime.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Router } from './router.ts'
 
-/** The delay before the routes are requested again after a failure, in milliseconds. */
 const retryMs = 100
-/** The interval at which a stop checks for unanswered commands, in milliseconds. */
 const pollMs = 20
 
 export class EdgeLink extends LinkClient {
@@ -52,7 +50,7 @@ export class EdgeLink extends LinkClient {
     this.take = takeUnrouted
   }
 
-  /** Waits up to `ms` milliseconds for the commands that this edge has routed. The node's agent cannot wait for them. */
+  /** Waits for the commands that this edge has routed. The node's agent cannot wait for them. */
   async finishCommands(ms: number): Promise<void> {
     const until = performance.now() + ms
     while ((this.#router?.commandCount ?? 0) > 0 && performance.now() < until) await pause(pollMs)

@@ -17,12 +17,11 @@ import { Wakeup } from '../std/async/wakeup.ts'
 import { type HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import type { PartitionProcess } from './contract.ts'
 
-/** The interval between two requests for the status of an owner, and of a process that is about to become one, in milliseconds. */
 const pollMs = 200
 const standbyPollMs = 25
-/** A process counts as stalled after this long without a healthy status, in milliseconds. An owner is replaced after the same time. */
+/** A process counts as stalled after this long without a healthy status. An owner is replaced after the same time. */
 const stalledAfterMs = 2_000
-/** A process that has not joined its home after this long counts as stalled too, in milliseconds. */
+/** A process that has not joined its home after this long counts as stalled too. */
 const startMsMax = 90_000
 
 export interface LocalPartitionEvents {
@@ -38,7 +37,6 @@ export class LocalPartition {
   readonly path: string
   /** Null until the process has joined its home. */
   link: Link | null = null
-  /** True once the node is stopping. */
   isLeaving = false
   readonly #process: PartitionProcess
   readonly #events: LocalPartitionEvents
@@ -72,7 +70,7 @@ export class LocalPartition {
     return { partition, state, epoch, ...(address && { address }), problem: this.#failure?.message ?? problem, backlog, perSecond }
   }
 
-  /** Records whether placement has chosen this node for the partition. */
+  /** True if placement has chosen this node for the partition. */
   set isChosen(isChosen: boolean) {
     if (isChosen !== this.#isChosen) this.#wakeup.wake()
     this.#isChosen = isChosen

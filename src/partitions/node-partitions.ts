@@ -14,7 +14,7 @@ import type { LiveNode, Membership, PartitionLaunch, PartitionProcess } from './
 import { LocalPartition } from './local-partition.ts'
 import { ownerOf, place } from './placement.ts'
 
-/** The bounds of the time for which this node leaves a partition to other nodes after its process has failed, in milliseconds. */
+/** After its process has failed, this node leaves a partition to other nodes for a time within these bounds. */
 const retryBaseMs = 2_000
 const retryMaxMs = 60_000
 
@@ -26,7 +26,6 @@ export interface NodePartitionsDependencies {
   readonly stopTimeoutMs: number
   readonly membership: Membership
   readonly start: (launch: Pick<PartitionLaunch, 'partition' | 'key'>) => PartitionProcess
-  /** Called when the state of a process on this node has changed. */
   readonly onChange: () => void
   /** Returns true if the failure of a process is the end of the node. */
   readonly onFailure: (error: HeadraceError) => boolean
@@ -36,7 +35,7 @@ export class NodePartitions {
   /** This node, followed by the other live nodes, at the time of the last `update`. */
   nodes: readonly LiveNode[] = []
   isMoving = false
-  /** When the stop begins to count, by `performance.now()`. Until then the node only drains, so it takes partitions that no other node can run. */
+  /** When the stop begins to count, by `performance.now()`. Until then the node takes partitions that no other node can run. */
   leavesAt: number | null = null
   readonly #dependencies: NodePartitionsDependencies
   readonly #life = randomUUID()
@@ -151,7 +150,6 @@ export class NodePartitions {
     return { ...process.address, key: this.#dependencies.membership.keyOf(node.life) }
   }
 
-  /** Stops all processes of this node, and starts no more. */
   close(withinMs: number): Promise<void> {
     return this.#lifetime.close(() => {
       for (const local of this.local) this.#stop(local, withinMs)

@@ -40,6 +40,6 @@ async function openAppOrAgent({ startPartition, ...options }: OpenNodeOptions): 
     }
   }
   checkPartitionable(definition)
-  // Import lazily, so that apps without partitions do not load this module.
+  // Apps without partitions do not load the agent.
   return (await import('./agent.ts')).Agent.open(limitedTo('agent', definition.partitions ?? 1), startPartition)
 }

@@ -11,9 +11,9 @@ import { withTimeout } from '../std/async/timeout.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Router } from './router.ts'
 
-/** How long a request to all partitions waits for each of them, in milliseconds. The time covers a change of owner. */
+/** This time covers a change of owner. */
 const responseMsMax = 5_000
-/** The delay before a wait for an outcome is repeated, while the command may still be on its way, in milliseconds. */
+/** A wait for an outcome is repeated while the command may still be on its way. */
 const repeatMs = 100
 
 export class OutcomeLookup {

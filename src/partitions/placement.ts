@@ -19,7 +19,6 @@ export type PlacedNode = Pick<LiveNode, 'name' | 'joined' | 'mode' | 'unreachabl
 export interface Placement {
   /** For each partition, the name of the node that should own it. Null if no node can run it. */
   readonly chosen: readonly (string | null)[]
-  /** True if a partition is on its way to another node. */
   readonly isMoving: boolean
 }
 

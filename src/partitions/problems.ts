@@ -7,7 +7,7 @@ import type { NodePartitions } from './node-partitions.ts'
 import { ownerOf } from './placement.ts'
 import type { Router } from './router.ts'
 
-/** A partition has a problem if this node has had no connection to an owner for this long, in milliseconds. */
+/** A partition has a problem if this node has had no connection to an owner for this long. */
 const unlinkedMsMax = 5_000
 /** This reason makes a node unready like any other, but needs no operator. A start that hangs counts as stalled after a while. */
 const startingReason = 'Its owner is still starting.'
@@ -63,7 +63,6 @@ export class PartitionProblems {
     })
   }
 
-  /** Returns the problems of the partitions and of the nodes, for the log. */
   detect(): DetectedProblem[] {
     const errors = partitionFindings(this.views).filter(({ level }) => level === 'error')
     const ofPartitions = errors.length === 0 ? [] : [{ check: 'partitions', explain: () => errors }]

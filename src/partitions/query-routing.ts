@@ -21,7 +21,7 @@ import type { Membership } from './contract.ts'
 import type { NodePartitions } from './node-partitions.ts'
 import type { Router } from './router.ts'
 
-/** The interval at which an agent with watched keys reads the invalidations, in milliseconds. A read has one statement for each partition. */
+/** How often an agent with watched keys reads the invalidations. A read has one statement for each partition. */
 const refreshMsOf = (partitions: number): number => Math.max(20, 2 * partitions)
 
 export class QueryRouting {

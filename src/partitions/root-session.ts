@@ -8,11 +8,11 @@ import { detach } from '../std/async/detach.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { LiveNode } from './contract.ts'
 
-/** A node counts as dead, and a database as unreachable, after this long without a heartbeat, in milliseconds. */
+/** A node counts as dead, and a database as unreachable, after this long without a heartbeat. */
 const silentMsMax = 2_000
-/** A heartbeat that is this late shows that the node or its database has a problem, in milliseconds. */
+/** A heartbeat that is this late shows that the node or its database has a problem. */
 const lateMs = 1_000
-/** A node that has sent no heartbeat for this long is removed from the list of nodes, in milliseconds. */
+/** A node that has sent no heartbeat for this long is removed from the list of nodes. */
 const nodeExpiryMs = 60_000
 
 export interface RootSessionDependencies {

@@ -22,7 +22,6 @@ function connectTo(route: Route | null): Socket | null {
 }
 
 export class Router {
-  /** The number of commands whose callers are waiting. */
   commandCount = 0
   #routes: Routes
   #links: readonly LinkClient[]
@@ -36,7 +35,6 @@ export class Router {
     return this.#routes
   }
 
-  /** The link to the owner of each partition. */
   get links(): readonly LinkClient[] {
     return this.#links
   }
@@ -96,7 +94,7 @@ export class Router {
     return command
   }
 
-  /** Makes a request to the owner of a partition. The request is repeated if the number of partitions changes meanwhile. */
+  /** The request is repeated if the number of partitions changes meanwhile. */
   async call<Result>(routingValue: string | null, request: (owner: LinkClient) => Promise<Result>): Promise<Result> {
     for (;;) {
       const links = this.#links

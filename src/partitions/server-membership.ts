@@ -32,9 +32,7 @@ import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { LiveNode, Member, Membership } from './contract.ts'
 import { RootSession } from './root-session.ts'
 
-/** The delay between two attempts to join a shard that was unavailable when the node started, in milliseconds. */
 const joinRetryMs = 1_000
-/** The maximum time to wait for a database to count its free connections, in milliseconds. */
 const connectionCountMsMax = 400
 
 export class ServerMembership implements Membership {

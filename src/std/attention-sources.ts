@@ -1,6 +1,6 @@
 /**
  * Lets the components that are open in a process offer the items that wait for an operator, and defines the refs that
- * identify these items. `link/component-attention.ts` collects the offers.
+ * identify these items. `operate/attention/component-attention.ts` collects the offers.
  */
 import { createHash } from 'node:crypto'
 import type { AttentionResult, AttentionSource } from './attention-contract.ts'
@@ -24,7 +24,7 @@ export function offerAttention(lifetime: Lifetime, current: () => readonly Atten
 
 const madeUpLocations = new WeakMap<object, string>()
 
-/** Returns where a queue engine, a saga log or a database stores its data. A store that does not say is taken to differ from every other store. */
+/** A queue engine, saga log or database without a location is taken to differ from every other store. */
 export function locationOf(store: { readonly location?: string | undefined }): string {
   if (store.location !== undefined) return store.location
   const location = madeUpLocations.get(store) ?? clientName()
@@ -32,7 +32,7 @@ export function locationOf(store: { readonly location?: string | undefined }): s
   return location
 }
 
-/** Returns a short digest of names. A digest bounds the length of a ref, and does not reveal a path or an address. */
+/** A digest bounds the length of a ref, and does not reveal a path or an address. */
 export const digestOfNames = (...names: readonly string[]): string =>
   createHash('sha256').update(JSON.stringify(names)).digest('base64url').slice(0, 16)
 
@@ -56,6 +56,6 @@ export const resultOf = (ref: string, end: AttentionResult['end'], message: stri
   message,
 })
 
-/** Cuts an input or a message body for `AttentionItem.payload`. The result is a copy, because a slice would keep the whole text in memory. */
+/** The result is a copy, because a slice would keep the whole text in memory. */
 export const payloadOf = (text: string): string =>
   text.length <= payloadCharactersMax ? text : Buffer.from(`${text.slice(0, payloadCharactersMax - 1)}…`).toString()

@@ -26,7 +26,6 @@ export interface DiagnosticEvents {
       readonly fallbacks: readonly { readonly reason: string; readonly count: number }[]
     }[]
   }
-  /** A command has finished with an outcome. */
   'headrace:outcome': {
     readonly app: string
     readonly command: string
@@ -69,7 +68,7 @@ export interface DiagnosticEvents {
   'headrace:query': { readonly app: string; readonly query: string; readonly ms: number; readonly ok: boolean }
   /** A cache has called the user's load function. `cache` is the name of the cache. The query cache of an app has the name of the app. */
   'headrace:cache-load': { readonly cache: string; readonly ms: number; readonly ok: boolean }
-  /** Startup recovery has finished. The event reports the work that recovery found. */
+  /** Startup recovery has finished. */
   'headrace:recovery': { readonly app: string; readonly queued: number; readonly redone: number; readonly ms: number }
   /** A global transaction, or one attempt of it, has ended. `branches` is the number of branches that wrote data. */
   'headrace:transaction': {
@@ -142,7 +141,7 @@ export interface DiagnosticEvents {
     readonly operation: string
     readonly attempt: number
     readonly code: string | null
-    /** The duration of the call or of the whole run that has just ended, in milliseconds. 0 if the event ends neither a call nor a run. */
+    /** The duration of the call or of the whole run that has just ended. 0 if the event ends neither a call nor a run. */
     readonly ms: number
   }
   /**
@@ -156,7 +155,7 @@ export interface DiagnosticEvents {
       readonly name: string
       readonly status: 'running' | 'parked'
       readonly count: number
-      /** The age of the oldest of these runs, in milliseconds. 0 if there are no runs. */
+      /** The age of the oldest of these runs. 0 if there are no runs. */
       readonly oldestMs: number
     }[]
   }
@@ -244,18 +243,17 @@ function channelOf(name: DiagnosticName): Channel {
   return known
 }
 
-/** Publishes an event on a diagnostics channel. `build` creates the event, and is called only if the channel has subscribers. */
 export function publish<Name extends DiagnosticName>(name: Name, build: () => DiagnosticEvents[Name]): void {
   const target = channelOf(name)
   if (target.hasSubscribers) target.publish(build())
 }
 
-/** Returns true if the channel has subscribers. Use this check when the data for an event must be collected before `publish` is called. */
+/** Use this check when the data for an event must be collected before `publish` is called. */
 export function hasSubscribers(name: DiagnosticName): boolean {
   return channelOf(name).hasSubscribers
 }
 
-/** Subscribes to an event. Returns a function that unsubscribes. */
+/** Returns a function that unsubscribes. */
 export function listen<Name extends DiagnosticName>(name: Name, listener: (event: DiagnosticEvents[Name]) => void): () => void {
   const target = channelOf(name)
   const subscriber = (event: unknown): void => listener(event as DiagnosticEvents[Name])

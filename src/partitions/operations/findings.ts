@@ -13,9 +13,9 @@ import { groupBy } from '../../std/collections/group-by.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { change, type Owners } from './owners.ts'
 
-/** The maximum number of different findings that are reported for one check and level. */
+/** The limit applies to each check and level. */
 const findingsMax = 5
-/** This timeout is longer than the read of one component, and shorter than the caller's timeout. In milliseconds. */
+/** This timeout is longer than the read of one component, and shorter than the caller's timeout. */
 const componentsMsMax = 2_750
 
 export function findingOperations(owners: Owners, databases: readonly DatabaseHandle[], views: () => readonly PartitionView[]) {
@@ -71,7 +71,7 @@ export function findingOperations(owners: Owners, databases: readonly DatabaseHa
   } satisfies Partial<Operations>
 }
 
-/** Reports equal findings once, and names their partitions unless all partitions have passed the check. `lists` has one entry per partition. */
+/** Reports equal findings once, and names their partitions unless all have passed. `lists` has one entry per partition. */
 function mergeFindings(lists: readonly (readonly Finding[])[]): Finding[] {
   const all = lists.flatMap((findings, partition) => findings.map((each) => ({ each, partition })))
   return [...groupBy(all, ({ each }) => `${each.check} ${each.level}`).values()].flatMap((ofCheck) => {

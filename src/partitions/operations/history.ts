@@ -23,10 +23,10 @@ import { lowestHead, type OwnerRequest, type Owners, type RequestOptions, sumOf 
 /** A cursor has one place for each partition. These two places stand for the start and the end of a partition's commands. */
 const start = 's'
 const end = 'e'
-/** The console requests the activity every second, and must not wait longer for one partition. In milliseconds. */
+/** The console requests the activity every second, and must not wait longer for one partition. */
 const activityMsMax = 1_000
 const sampleMs = 1_000
-/** A story may search for steps twice, and must not wait for a partition for long. In milliseconds. */
+/** A story may search for steps twice, and must not wait for a partition for long. */
 const stepsMsMax = 2_000
 /** The partitions share the limit on the steps of a flow, but each may return at least this many. */
 const stepsPerPartitionMin = 200

@@ -12,9 +12,8 @@ import type { LocalPartition } from '../local-partition.ts'
 import type { NodePartitions } from '../node-partitions.ts'
 import { sumOf } from './owners.ts'
 
-/** An owner gives its database less time than this, and a whole scrape gets more. In milliseconds. */
+/** An owner gives its database less time than this, and a whole scrape gets more. */
 const responseMsMax = 600
-/** The maximum number of tenants in the health metrics. */
 const tenantsMax = 5
 
 /** Returns a function that sends a request to each of the node's partitions. A silent process has at most one request waiting. */

@@ -17,11 +17,10 @@ export interface RequestOptions {
   readonly once?: true
 }
 
-/** The default timeout, in milliseconds. It is longer than the probes of an owner, and shorter than those of the doctor. */
+/** The default timeout is longer than the probes of an owner, and shorter than those of the doctor. */
 const responseMsMax = 3_300
 /** A change waits for the running batch, so it gets more time. */
 export const change: RequestOptions = { timeoutMs: 10_000, once: true }
-/** The interval at which a request checks whether a partition has an owner again, in milliseconds. */
 const pollMs = 50
 const ownerLostCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping', 'fenced', 'storage-failed'])
 
