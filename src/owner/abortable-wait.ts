@@ -2,7 +2,7 @@
 import { HeadraceError } from '../std/errors/errors.ts'
 import { withAbort } from '../std/async/timeout.ts'
 
-/** Waits for a promise, and throws 'wait-aborted' if the signal aborts first. The underlying operation keeps running. */
+/** Throws 'wait-aborted' if the signal aborts first. The underlying operation keeps running. */
 export function abortable<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return withAbort(promise, signal, () => {
     throw new HeadraceError(

@@ -33,7 +33,7 @@ export class Authenticator {
     )
   }
 
-  /** Returns the caller's identity. Throws 'overloaded' if the check cannot begin in time, and passes on the errors of the app's check. */
+  /** Throws 'overloaded' if the check cannot begin in time, and passes on the errors of the app's check. */
   async authenticate(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
     if (this.#running < this.#runningMax) this.#running += 1
     else await this.#waitForTurn()

@@ -53,15 +53,12 @@ import { ConstraintViolations } from './failures/constraint-violations.ts'
 import { nextAppend, type Backlog } from './backlog/backlog.ts'
 import type { OwnerObserver } from './observer.ts'
 
-/**
- * How long after its commit a batch that is not visible yet can delay the handover of a shared home, in milliseconds.
- * The next owner inherits the batch.
- */
+/** How long a committed batch that is not visible yet can delay a handover. The next owner inherits the batch. */
 const handoverWaitMsMax = 1_000
-/** A hold ends after this long unless it is repeated, so that it cannot hide an outage of home. In milliseconds. */
+/** A hold ends after this long unless it is repeated, so that it cannot hide an outage of home. */
 const holdMs = 2_000
 const holdPollMs = 20
-/** Batches with head starts keep one connection, and lock a hot row again at once. They pause for others after so many milliseconds. */
+/** Batches with head starts keep one connection, and lock a hot row again at once. After this time they pause for others. */
 const overlapMsMax = 100
 
 export interface BatchLoopDependencies {
@@ -75,9 +72,9 @@ export interface BatchLoopDependencies {
   readonly watch: BatchObserver | null
   readonly writeHealth: WriteHealth
   readonly observer: OwnerObserver
-  /** Admits waiting bulk commands. Called after each batch, because a batch frees capacity. */
+  /** Called after each batch, because a batch frees capacity. */
   readonly drainBulkQueues: () => void
-  /** Stops the owner permanently. Called when the storage has failed or another owner has taken over. */
+  /** Stops the owner permanently, because the storage has failed or another owner has taken over. */
   readonly fail: (error: HeadraceError) => void
 }
 
@@ -85,8 +82,8 @@ export class BatchLoop {
   readonly #dependencies: BatchLoopDependencies
   readonly #context: ApplyContext
   /**
-   * Closed when the batch loop must stop, which cancels all waits. Closing waits for the loop itself, and for committed
-   * batches whose outcomes are withheld until every database shows their changes.
+   * Closing cancels all waits. It waits for the loop itself, and for committed batches that are not visible in every
+   * database yet.
    */
   readonly #lifetime = new Lifetime()
   readonly #heartbeats: BatchHeartbeat
@@ -134,13 +131,12 @@ export class BatchLoop {
   }
 
   /**
-   * Stops the owner's batch loop after it has finished the commands that exist only in this process's memory. Waits at
-   * most `withinMs` milliseconds. Commands that are stored in home stay there.
+   * Stops after the commands that exist only in this process's memory have finished. Commands that are stored in home
+   * stay there.
    */
   stop(withinMs: number, onTimeout?: () => void): Promise<void> {
     return this.#lifetime.close(() => {
       this.#dependencies.backlog.wake()
-      // If a handler does not finish in time, stop waiting for the handler and its batch.
       return withTimeout(this.#lifetime.settled(), withinMs, onTimeout)
     })
   }
@@ -176,7 +172,7 @@ export class BatchLoop {
     try {
       while (!this.#lifetime.isClosed) {
         if (!followUps.hasWork() && queues.log?.needsCommit !== true) await backlog.waitForWork()
-        // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
+        // Let all commands that arrive in this event loop turn join the batch.
         await new Promise(setImmediate)
         while (this.#isHeld) await pause(holdPollMs, this.#lifetime.signal)
         observer.iterationBegan()
@@ -275,8 +271,7 @@ export class BatchLoop {
   async #appendEntries(...args: Parameters<Home['append']>): ReturnType<Home['append']> {
     const { home, watch } = this.#dependencies
     if (home.shared || watch === null) return home.append(...args)
-    // A hung disk blocks the thread. Write a heartbeat first, because the heartbeat is then the only way to see what the owner is
-    // waiting for.
+    // A hung disk blocks the thread. This heartbeat is then the only way to see what the owner is waiting for.
     watch.persistStarted?.()
     return home.append(...args).finally(() => watch.batchEnded())
   }
@@ -304,10 +299,7 @@ export class BatchLoop {
     this.#suspectsLeft = 0
   }
 
-  /**
-   * Commits the read positions of the command log in an empty batch. Does nothing if a batch with commands is about to
-   * follow, because that batch commits the positions.
-   */
+  /** Commits the command log's positions in an empty batch, unless a batch with commands is about to commit them. */
   async #persistPositions(log: CommandLog): Promise<void> {
     if (!log.needsCommit || this.#dependencies.backlog.admission.ready > 0) return
     this.#context.stalls.workStarted('begin', 0)
@@ -330,10 +322,7 @@ export class BatchLoop {
     }
   }
 
-  /**
-   * Runs an operation that the owner's batch loop needs in order to continue. Retries the operation for as long as
-   * home's database server is unavailable.
-   */
+  /** Retries for as long as home's database server is unavailable, because the loop cannot continue without the operation. */
   #retryDuringOutage<T>(operation: () => Promise<T>): Promise<T> {
     const { retryBaseMs, retryMaxMs } = this.#dependencies.definition.options
     return retry(operation, {
@@ -383,8 +372,7 @@ export class BatchLoop {
     const replies = backlog.committed(result, ms)
     this.#dependencies.observer.batchCommitted(result)
     await dropped
-    // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in every
-    // database.
+    // Invalidate again, because a result may have been loaded before the batch became visible in every database.
     const fresh = visible?.then(() => queries.invalidate(result.invalidated)) ?? null
     if (fresh !== null) this.#dependencies.followUps.performs.holdUntilVisible(outcomesAwaitingVisibility(result), fresh)
     result.followUps?.committed()
@@ -400,9 +388,9 @@ export class BatchLoop {
   }
 
   /**
-   * Sends the replies of a batch. If home is on a database server and more commands are waiting, the next batch is sent
-   * to the server first. Replying to the callers and reading their next requests takes about as long as the server
-   * needs for a batch, so the two overlap.
+   * If home is on a database server and more commands are waiting, the next batch is sent to the server first. Replying
+   * to the callers and reading their next requests takes about as long as the server needs for a batch, so the two
+   * overlap.
    */
   #sendReplies(replies: readonly PendingReply[]): void {
     const {
@@ -410,7 +398,7 @@ export class BatchLoop {
       backlog: { callers, admission },
     } = this.#dependencies
     if (!home.shared || this.#headStart.size !== undefined || admission.ready + admission.inRoom === 0) return callers.sendReplies(replies)
-    // Wait for two event loop turns. The next batch is formed in the first turn, and has been sent to the server in the second.
+    // The next batch is formed in the first event loop turn, and has been sent to the server in the second.
     setImmediate(() => setImmediate(() => callers.sendReplies(replies)))
   }
 }

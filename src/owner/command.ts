@@ -12,25 +12,20 @@ import { OutcomeWaiter } from './backlog/waiting-callers.ts'
 
 export interface Command {
   readonly entry: Entry
-  /** The command's definition. Null if the app no longer defines a command with this name. */
+  /** Null if the app no longer defines a command with this name. */
   readonly definition: AnyCommand | null
   /**
-   * The validated input. Null if the command was read from home, or if it was accepted earlier but failed validation
-   * when the command queue delivered it. The input is then validated again.
+   * Null if the command was read from home, or was accepted earlier but failed validation when the command queue
+   * delivered it. The input is then validated again.
    */
   readonly validated: ValidatedInput | null
   /** The time at which the command reached this process, on the monotonic clock. */
   readonly takenAt: number
-  /** True if the command is persisted in home. */
   readonly inHome: boolean
   /** True if the command would survive a crash. A durable command must not be refused for a transient reason. */
   readonly isDurable: boolean
-  /** True if home stores the command as parked. */
   readonly parked: boolean
-  /**
-   * The caller that is still waiting for a response. Null for a command that was read from home, whose callers are
-   * looked up by the command's id.
-   */
+  /** Null for a command that was read from home, whose callers are looked up by its id. */
   readonly caller: Caller | null
   /** The input as it was before a handler first received it. It belongs to the code that applies commands. */
   snapshot?: InputSnapshot | undefined
@@ -63,12 +58,9 @@ export class CommandState extends OutcomeWaiter implements Command, Taken {
   inHome: boolean
   parked = false
   snapshot: InputSnapshot | undefined = undefined
-  /**
-   * True if the command was delivered by the command queue in front of the app. That queue retains the command until
-   * the command's caller has received a response.
-   */
+  /** True if the command queue delivered the command. That queue retains it until its caller has received a response. */
   delivered = false
-  /** True if the caller no longer waits for the outcome, and only needs confirmation that the command is persisted in home. */
+  /** True if the caller only needs confirmation that the command is persisted. */
   persistRequested = false
   readonly #requests: CallerRequests
 
@@ -108,7 +100,6 @@ export function usesDatabase(definition: AnyCommand | null, name: string): boole
   return databasesIn(definition?.options).some((handle) => handle.name === name)
 }
 
-/** Creates the entry for a newly received command, at the given position in the order of all commands. */
 export function entryOf(checked: Omit<AcceptedCommand, 'command'>, message: CommandMessage, position: number): Entry {
   return {
     position,

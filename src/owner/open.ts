@@ -23,18 +23,15 @@ export interface OpenOwnerOptions
   readonly openHome: OpenHome
   /** Called after home has been opened, so that the app's database files exist. */
   readonly openQueries: () => Promise<QueryService>
-  /**
-   * If true, the app may start without the command queue that an earlier start used. Any commands that are waiting in
-   * that queue stay there.
-   */
+  /** If true, the app may start without the command queue of an earlier start. The commands in that queue stay there. */
   readonly leaveQueue: boolean
-  /** Describes how the previous owner process ended. Null if this is the node's first owner. */
+  /** Null if this is the node's first owner. */
   readonly previousOwner: PreviousCrash | null
   /** Aborts when the app is asked to stop. Home then stops waiting for unavailable databases. */
   readonly stopping?: AbortSignal | undefined
   /** True if there are other nodes, which may have sent commands to a previous owner. */
   readonly hasOtherNodes: boolean
-  /** Present for a partition. It reaches all partitions of the app, for the queries of `perform`, for follow-ups and for live queries. */
+  /** Present for a partition. It reaches all partitions, for the queries of `perform`, for follow-ups and for live queries. */
   readonly allPartitions?:
     | (Required<Pick<FollowUpDependencies, 'ask' | 'deliver'> & Pick<OwnerDependencies, 'watchOnAgent'>> & {
         readonly findNamed?: FindNamed
@@ -42,7 +39,6 @@ export interface OpenOwnerOptions
     | undefined
 }
 
-/** Builds the options with which home is opened for an app. */
 export function homeOptions({
   definition,
   dataDir,
@@ -67,18 +63,12 @@ export function homeOptions({
   }
 }
 
-/**
- * The maximum number of calls into app code that one command can run without a database statement in between:
- * validation, `load`, `decide` and `save`.
- */
+/** The calls into app code that one command can make without a statement in between: validation, `load`, `decide` and `save`. */
 const callsInARowMax = 4
-/** Extra idle time that a transaction is allowed for the owner's own work between handler calls, in milliseconds. */
+/** The idle time that a transaction is allowed for the owner's own work between handler calls. */
 const idleSlackMs = 1_000
 
-/**
- * Returns the app's database handles, set up so that the server's timeout for idle transactions is not below a minimum.
- * A database server then does not terminate a transaction as idle while the handlers are still within their timeouts.
- */
+/** Raises the server's timeout for idle transactions, so that it ends none while the handlers are within their timeouts. */
 function withIdleTimeouts({ databases, commands, options }: OpenOwnerOptions['definition']): DatabaseHandle[] {
   const timeoutMs = Math.max(options.handlerTimeoutMs, ...[...commands.values()].map((command) => command.options.timeoutMs ?? 0))
   const idleMsMin = callsInARowMax * timeoutMs + idleSlackMs
@@ -89,7 +79,7 @@ function withIdleTimeouts({ databases, commands, options }: OpenOwnerOptions['de
   )
 }
 
-/** Opens home and creates the owner. Throws home's error if home cannot be opened. */
+/** Throws home's error if home cannot be opened. */
 export async function openOwner({
   openHome,
   openQueries,

@@ -11,13 +11,10 @@ import type { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { Backlog } from './backlog/backlog.ts'
 import type { ObserverOperations } from './observer.ts'
 
-/**
- * The operator requests, such as metrics and draining, that the owner cannot serve itself. The node that runs the owner
- * implements them.
- */
+/** The requests, such as metrics and draining, that the owner's node implements. */
 export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
 
-/** Empty default implementations of the operator requests, such as metrics and draining, that the node does not provide. */
+/** The defaults for the requests that the node does not provide. */
 export const noServices: Services = {
   metrics: async () => '',
   openapi: async () => '{}',

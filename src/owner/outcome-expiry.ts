@@ -7,25 +7,22 @@ import type { Home } from '../home/contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import type { AdmissionControl } from './admission/admission-control.ts'
 
-/** The deletion rate: `deletesPerMs` outcomes per millisecond, plus `deletesPerAdded` outcomes for each outcome that is added. */
+/** The deletion rate is `deletesPerMs`, plus `deletesPerAdded` for each outcome that is added. */
 const deletesPerMs = 10
 const deletesPerAdded = 1.25
-/**
- * The maximum pause between two deletion steps, in milliseconds. A home that can delete millions of outcomes in one
- * step does not need a proportionally long pause.
- */
+/** A home that can delete millions of outcomes in one step does not need a proportionally long pause. */
 const pauseMsMax = 100
 
 export interface OutcomeExpiryDependencies {
   readonly home: Pick<Home, 'prune'>
   readonly admission: Pick<AdmissionControl, 'outcomes'>
-  /** Called before each deletion step. The deletion stops if it returns false. */
+  /** Asked before each step. */
   readonly mayExpire: () => boolean
-  /** Cancels the pause between two steps of deleting expired outcomes. */
+  /** Cancels the pause between two steps. */
   readonly signal: AbortSignal
 }
 
-/** Deletes expired outcomes until none are left. Passes on home's errors. */
+/** Runs until no expired outcomes are left. Passes on home's errors. */
 export async function expireOutcomes({ home, admission, mayExpire, signal }: OutcomeExpiryDependencies): Promise<void> {
   let [since, outcomes] = [performance.now(), admission.outcomes]
   while (mayExpire()) {

@@ -9,15 +9,11 @@ import { digestOf } from '../std/hash.ts'
 import { stringifyWithoutLoss } from '../std/json/lost-values.ts'
 import { summarizeOutcome } from '../home/history-search.ts'
 
-/**
- * Returns the scoped id of a command, which is unique within home. The format is unambiguous because command names and
- * tenants cannot contain a slash.
- */
+/** A scoped id is unique within home. The format is unambiguous, because command names and tenants contain no slash. */
 export function scopedId(command: string, tenant: string, id: string): string {
   return `${command}/${tenant}/${id}`
 }
 
-/** Extracts the id that the caller supplied from a scoped id (`command/tenant/id`). */
 export function callerId(scoped: string): string {
   return scoped.slice(scoped.indexOf('/', scoped.indexOf('/') + 1) + 1)
 }
@@ -92,8 +88,7 @@ function resultText({ command }: Entry, result: unknown): string {
 }
 
 function checkSize({ command }: Entry, text: string, bytesMax: number): void {
-  // A UTF-16 code unit takes at most three bytes in UTF-8. So for most strings, the length alone proves that they are within the
-  // size limit.
+  // A UTF-16 code unit takes at most three bytes in UTF-8, so most strings need not be measured.
   if (text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax) return
   throw new HeadraceError(
     'result-invalid',

@@ -67,11 +67,10 @@ import { reportRefusal } from './diagnostics.ts'
 import type { Backlog } from './backlog/backlog.ts'
 import type { OwnerObserver } from './observer.ts'
 
-/** The interval at which the owner deletes expired outcomes, and probes a home that has refused writes, in milliseconds. */
 const tickMs = 1_000
-/** The maximum time that a status request waits for home's counts, in milliseconds. A whole scrape must finish within one second. */
+/** A whole scrape must finish within one second. */
 const countsMsMax = 400
-/** The maximum number of link clients whose last sequence number is tracked. Above this limit, the oldest entry is deleted. */
+/** Above this limit, the last sequence number of the oldest client is forgotten. */
 const clientsMax = 10_000
 
 /** The parts of the owner that its observer may read. */
@@ -103,24 +102,21 @@ export interface OwnerDependencies {
   readonly cancelChecker?: CancelChecker | undefined
   /** Present for a partition. It passes a request to the agent of this node. */
   readonly watchOnAgent?: Link['watch'] | undefined
-  /** Reports the owner's activity to the supervisor that monitors this process. Null if the process is not monitored. */
+  /** Reports to the supervisor of this process. Null if there is none. */
   readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
   readonly authenticator: Authenticator
   readonly services: Partial<Services>
   readonly observe: (owner: ObservedOwner) => OwnerObserver
-  /** The clock that provides the acceptance time of commands, and the due time of follow-ups. Tests of apps can replace it. Default: `Date.now`. */
+  /** Provides the acceptance time of commands, and the due time of follow-ups. Tests of apps replace it. Default: `Date.now`. */
   readonly now?: (() => number) | undefined
-  /**
-   * The time during which edges and other nodes may still reconnect and resend commands that they had sent to the
-   * previous owner, in milliseconds.
-   */
+  /** How long edges and other nodes may still resend commands that they had sent to the previous owner. */
   readonly resendWindowMs: number
   /**
    * Checks whether another node has taken over. If so, this owner has been stopped by the time that the promise
    * resolves. If omitted, no other owner can exist.
    */
   readonly checkOwnership?: (() => Promise<void>) | undefined
-  /** Called when this owner cannot continue and another owner will take over. It is called before any waiting caller receives the error. */
+  /** Called when this owner cannot continue and another will take over, before any waiting caller receives the error. */
   readonly failed?: ((error: HeadraceError) => void) | undefined
 }
 
@@ -137,7 +133,7 @@ export class Owner implements Link {
   readonly #exhaustedLimits: ExhaustedLimits
   readonly #lifetime = new Lifetime(stoppingError)
   readonly #rateLimiter: RateLimiter
-  /** The highest sequence number received from each link client. The rate limiter has already seen any resent command up to that number. */
+  /** The rate limiter has already seen any resent command up to this number. */
   readonly #lastSequenceByClient = new Map<number, number>()
   /** The callers of commands that were sent to an earlier owner, and have reached this owner for the first time. */
   readonly #firstResends = new WeakSet<Caller>()
@@ -148,11 +144,10 @@ export class Owner implements Link {
   readonly #bulkPublishQueue: BulkPublishQueue | null
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
-  /** The most recently fetched counts of home's contents, such as its dead letters. */
   #lastCounts: HomeCounts
   readonly #countsRefresh = new Coalescer(async () => (this.#lastCounts = await this.#home.counts()))
 
-  /** `counts` are the numbers of waiting commands, outcomes and other records in home before this owner accepted any command. */
+  /** `counts` are from before this owner accepted any command. */
   constructor(dependencies: OwnerDependencies, backlog: Backlog, counts: HomeCounts) {
     const { definition, home, services, followUps } = dependencies
     this.#dependencies = dependencies
@@ -232,7 +227,7 @@ export class Owner implements Link {
         findNamed: (name) => findNamedIn(definition, home, name, followUps.now),
       }),
     }
-    // Use separate timers, because the health probe and the expiry of outcomes wait for home and must not delay the other periodic tasks.
+    // The probe and the expiry wait for home, so they get their own timers, and do not delay the other periodic tasks.
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.followUpInspection.refreshMetrics()))
@@ -285,8 +280,7 @@ export class Owner implements Link {
     if (isBacklog) this.#rateLimiter.checkBacklog(message.command, names)
     else this.#rateLimiter.check(message.command, names)
     const taken = (this.#bulkPublishQueue ?? this.#backlog).add(checked, message, caller)
-    // Do not count a command twice against the rate limits. A client that has lost its connection resends commands that were
-    // already counted.
+    // A client that has lost its connection resends commands that the rate limits have already counted.
     if (!message.again || isBacklog) this.#rateLimiter.count(message.command, names)
     if (!message.patient && !message.again) this.#exhaustedLimits.recordAdmission()
     this.#reportAdmitted(message)
@@ -298,7 +292,7 @@ export class Owner implements Link {
     publish('headrace:admission', () => ({ app: this.#dependencies.definition.name, command, answer: 'taken' }))
   }
 
-  /** Records the arrival of a command. Returns false if this command, or a later command from the same client, has already arrived. */
+  /** Returns false if this command, or a later command from the same client, has already arrived. */
   #recordArrival({ sent }: Caller): boolean {
     if (sent === undefined) return true
     if (sent[1] <= (this.#lastSequenceByClient.get(sent[0]) ?? Number.NEGATIVE_INFINITY)) return false
@@ -385,8 +379,7 @@ export class Owner implements Link {
       if (this.#state !== 'ready') return noCounts
       if (!isOutage(error)) throw error
     }
-    // Home is slow or unavailable, and that is when operators need the rest of the status most. So use the last known counts
-    // instead of failing.
+    // Use the last known counts, because operators need the rest of the status most when home is slow or unavailable.
     const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#backlog.admission
     return { ...this.#lastCounts, waiting, waitingBytes, parked, outcomes }
   }
@@ -431,14 +424,13 @@ export class Owner implements Link {
     const closing = this.#home
       .close(successor)
       .catch((error: unknown) => giveUp(`Home did not close cleanly; the next start recovers: ${errorMessage(error)}`))
-    // If home is a file, wait without a timeout until it has closed, because the next start needs the file lock. On a database
-    // server, the next owner fences off this owner anyway.
+    // A file must close however long it takes, because the next start needs its lock. On a server, the next owner
+    // fences off this one.
     if ((await (this.#home.shared ? withTimeout(closing, deadline.msUntil('home')) : closing)) === timedOut)
       giveUp('Home did not respond within stopTimeoutMs; the next start recovers.')
     if (this.#state === 'stopping') this.#state = 'stopped'
   }
 
-  /** Refuses all waiting callers with the given error. */
   #close(error: HeadraceError): void {
     this.#validationQueue.close(error)
     this.#watchService.close()
@@ -490,7 +482,7 @@ export class Owner implements Link {
     return this.#dependencies.followUps.performs
   }
 
-  /** Puts this owner into the 'failed' state. Called when the node learns that this owner must not continue. */
+  /** Called when the node learns that this owner must not continue. */
   loseOwnership(error: HeadraceError): void {
     this.#fail(error)
   }
@@ -518,8 +510,7 @@ export class Owner implements Link {
         `The storage failed before the outcome of this command was known: ${error.message} Send the command again with the same id after the restart.`,
       ),
     )
-    // Stop reading commands from the queues and from home. Any commands that were read now would still be applied, but no caller
-    // would receive their outcomes.
+    // Commands that were read now would still be applied, but no caller would receive their outcomes.
     queues.stop()
     followUps.stop()
     detach(followUps.performs.abort())

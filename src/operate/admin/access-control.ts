@@ -23,19 +23,17 @@ import {
 } from '../../connections/admin/admin-key.ts'
 
 export interface GuardOptions {
-  /** The bearer token that callers must send. Default: none, in which case only the operating system user who runs the node has access. */
+  /** The bearer token that callers must send. By default, only the operating system user who runs the node has access. */
   readonly token?: string | undefined
 }
 
 /** The secrets that give access to a server: its admin token, or else its admin keys. */
 export interface AdminSecrets {
-  /** Returns the secrets that are valid now. */
   current(): readonly string[]
-  /** Returns the message for a caller that has sent no valid secret. */
   refusal(): string
 }
 
-/** The minimum length of an admin token. A shorter token could be guessed. */
+/** A shorter token could be guessed. */
 const tokenLengthMin = 16
 const proxyHeaders = ['forwarded', 'x-forwarded-for', 'x-real-ip', 'via']
 const browserHeaders = ['origin', 'sec-fetch-site']
@@ -85,10 +83,9 @@ function keepAdminKeys(fastify: FastifyInstance, onFailure: (error: unknown) => 
     }
     done()
   })
-  // Remove the file with the admin access key while this server still holds the port. After that, the file may belong to the next
-  // node that listens on the port.
+  // Remove the key file while this server still holds the port. Afterwards, the file may belong to the port's next node.
   fastify.addHook('preClose', (done) => {
-    // A worker of Node's `cluster` module leaves the admin key file in place, because other workers may still be listening on this port.
+    // A worker of Node's `cluster` module leaves the file, because other workers may still be listening on this port.
     if (!cluster.isWorker) for (const [listener, key] of writtenKeys) removeAdminKey(listener, key)
     isClosed = true
     done()
@@ -101,7 +98,7 @@ function keepAdminKeys(fastify: FastifyInstance, onFailure: (error: unknown) => 
       const [first] = writtenKeys.keys()
       if (first === undefined) return noKeyMessage
       try {
-        // Write a new admin key if the key file is missing. A cleanup job may have deleted the file.
+        // A cleanup job may have deleted the key file.
         for (const listener of writtenKeys.keys())
           if (readTrustedAdminKey(listener) === null && !isClosed) writtenKeys.set(listener, writeAdminKey(listener))
       } catch {

@@ -27,7 +27,6 @@ import { isUnknownCall, runProbe } from '../../link/doctor-report-contract.ts'
 
 type Node = Required<Operations>
 
-/** The actions that an item of each kind may allow. */
 export const actionsByKind: Readonly<Record<AttentionKind, readonly AttentionAction[]>> = {
   'dead-letter': ['redrive', 'drop'],
   'blocked-key': ['redrive', 'drop'],
@@ -45,7 +44,7 @@ const pageMax = 100
 const pageBytesMax = 1024 ** 2
 /** The maximum number of dead letters that are searched for the letters that block keys. */
 const searchedMax = 2_000
-/** No further step of an action on dead letters or dead events is started after this many milliseconds. */
+/** No further step of an action on dead letters or dead events is started after this time. */
 const actMsMax = 10_000
 const outOfTime = 'The request ran out of time before it reached this item. Send it again.'
 
@@ -109,7 +108,6 @@ async function listDeadLetters(node: Node, limit: number): Promise<AttentionItem
   return items
 }
 
-/** Returns the ref by which an action names a dead letter. */
 export const deadLetterRef = ({ position, diedAt, key, blocks }: Pick<DeadLetter, 'position' | 'diedAt' | 'key' | 'blocks'>): string =>
   refOf('letter', position, diedAt, digestOfNames(key), Number(blocks))
 

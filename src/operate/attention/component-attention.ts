@@ -18,9 +18,8 @@ export type ComponentOperations = Pick<Required<Operations>, 'componentAttention
 
 export const componentKinds: readonly ComponentKind[] = ['dead-message', 'transaction', 'saga']
 
-/** The timeout for reading one source, in milliseconds. */
 const sourceMsMax = 2_500
-/** The processes that a request can be passed to. Each timeout exceeds the timeouts behind it, so that the error names the real cause. */
+/** Each timeout exceeds the timeouts behind it, so that the error names the real cause. */
 const nextProcesses = {
   owner: { label: "The owner's process", timeoutMs: 3_000 },
   app: { label: "The app's process", timeoutMs: 3_500 },
@@ -80,8 +79,8 @@ async function readSource(source: AttentionSource, limit: number): Promise<Compo
 }
 
 /**
- * Runs one read of a source at a time. A timeout does not stop a read, so a slow source would otherwise collect a read
- * from every request. A request shares the running read if that read returns enough items, and otherwise waits for it.
+ * A timeout does not stop a read, so a slow source would collect a read from every request. A request therefore shares
+ * the running read if that read returns enough items, and otherwise waits for it.
  */
 function sharedRead(source: AttentionSource, limit: number): Promise<ComponentGroup[]> {
   const running = runningReads.get(source)

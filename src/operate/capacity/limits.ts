@@ -8,18 +8,13 @@ import { idBytes, idBytesAtStart, outcomesWarnShare } from '../models/outcome-st
 import { formatBytes } from '../../std/text/format.ts'
 import type { AdmissionControl } from '../../owner/admission/admission-control.ts'
 
-/** The current resource usage of the owner, from which each limit is measured. */
 export interface CapacitySnapshot {
   readonly limits: Limits
   readonly admission: AdmissionControl
-  /** The disk space of home. Null if home is on a database server. */
+  /** Null if home is on a database server. */
   readonly space: HomeSpace | null
-  /** The disk space that one additional outcome needs, in bytes. */
   readonly outcomeBytes: number
-  /**
-   * The growth of home over the last day, excluding outcomes, in bytes per millisecond. This growth is permanent,
-   * because the app's rows do not expire.
-   */
+  /** The growth of home over the last day, without outcomes. It is permanent, because the app's rows do not expire. */
   readonly permanentBytesPerMs: number
   readonly memory: { readonly usedBytes: number; readonly bytes: number }
 }
@@ -27,32 +22,28 @@ export interface CapacitySnapshot {
 export interface Usage {
   readonly used: number
   readonly max: number
-  /** The usage of the resource at or above which the owner reports that the resource's limit is near. */
+  /** From this usage on, the limit is reported as near. */
   readonly warnsFrom: number
-  /** The number of stored outcomes at which this resource, such as disk space, runs out. Set only for a resource that outcomes consume. */
+  /** The number of stored outcomes at which the resource runs out. Set only for a resource that outcomes consume. */
   readonly outcomesAtMax?: number
-  /** The time until a resource, such as disk space, runs out even if no further outcomes are stored, in milliseconds. */
+  /** The time until the resource runs out even if no further outcomes are stored. */
   readonly reachedInMs?: number
 }
 
 export interface CapacityLimit {
-  /** The name of the option or of the machine resource that sets this capacity limit. It is the metric label of the limit's gauges. */
+  /** The name of the option or of the machine's resource. It labels the limit's gauges. */
   readonly name: string
-  /** The name of the doctor's check that reports this limit. */
   readonly check: string
-  /** Formats an amount for display. By default, the amount is shown as a plain number. */
+  /** Default: a plain number. */
   readonly format?: (amount: number) => string
-  /** Describes what happens when the limit is reached. The default text says that new commands are refused. */
+  /** What happens when the limit is reached. The default text says that new commands are refused. */
   readonly atMax?: string
   readonly remedy: string
-  /** Returns the current usage of the limited resource, or null if this capacity limit does not apply. */
+  /** Returns null if this limit does not apply. */
   measure(snapshot: CapacitySnapshot): Usage | null
 }
 
-/**
- * Returns how much of a backlog's size limit is used, with a warning at half of the limit. The growth of a backlog is
- * not forecast, and its size is close to 0 in a healthy app.
- */
+/** The growth of a backlog is not forecast, and its size is close to 0 in a healthy app. */
 const backlogUsage = (used: number, max: number): Usage => ({ used, max, warnsFrom: max / 2 })
 
 const memoryWarnShare = 0.8
@@ -141,8 +132,7 @@ export const capacityLimits: readonly CapacityLimit[] = [
       used: usedBytes,
       max: bytes,
       warnsFrom: bytes * memoryWarnShare,
-      // The memory must also be enough for the next start of the owner, which needs more bytes per stored command id than normal
-      // operation does.
+      // The memory must also suffice for the next start, which needs more bytes per id than normal operation does.
       outcomesAtMax: (bytes - usedBytes + admission.outcomes * idBytes) / idBytesAtStart,
     }),
   },

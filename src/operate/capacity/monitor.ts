@@ -4,6 +4,8 @@
  *
  *   far ───usage reaches warnsFrom, or the limit is predicted within warnsAheadMs──> near
  *   near ──clearly below both thresholds (clearFactor)─────────────────────────────> far
+ *
+ * The *permanent growth* of home comes from rows that never expire.
  */
 import type { Limits } from '../../app/options.ts'
 import type { Home, HomeSpace } from '../../home/contract.ts'
@@ -19,29 +21,16 @@ import { OutcomeForecast, recentMs } from './outcome-forecast.ts'
 import { type CapacityLimit, capacityLimits, type CapacitySnapshot, type Usage } from './limits.ts'
 import { TimeSeries } from './time-series.ts'
 
-/**
- * A warning starts when a capacity limit is predicted to be reached within this time. The time is long enough that a
- * warning from the evening can be read the next morning.
- */
+/** Long enough that a warning from the evening can be read the next morning. */
 const warnsAheadMs = 12 * 3_600_000
-/**
- * Hysteresis for warnings that a capacity limit is near. A warning ends only when both the remaining capacity and the
- * predicted time until the limit are 25% above the thresholds that start the warning.
- */
+/** A warning ends only when both the remaining capacity and the predicted time are this far above their thresholds. */
 const clearFactor = 1.25
 const dayMs = 86_400_000
-/** The shortest period over which the permanent growth of home is measured. Growth over a shorter period may come from a single spike. */
+/** Growth over a shorter period may come from a single spike. */
 const permanentGrowthMsMin = 3 * 3_600_000
-/**
- * The largest fraction by which the number of outcomes may grow while the permanent growth of home (from rows that
- * never expire) is measured. Beyond that, the disk space of the new outcomes cannot be distinguished from the permanent
- * growth.
- */
+/** If the number of outcomes grows by a larger share, their disk space cannot be told from the permanent growth. */
 const steadyShareMax = 0.05
-/**
- * The minimum number of recent outcomes for measuring the disk space per outcome. With fewer outcomes, the growth of
- * home is not a meaningful measure.
- */
+/** With fewer recent outcomes, the growth of home does not show the disk space per outcome. */
 const measuredOutcomesMin = 10_000
 
 export interface CapacitySources {
@@ -64,10 +53,7 @@ export class CapacityMonitor {
   readonly #kind: HomeKind
   readonly #forecast: OutcomeForecast
   readonly #homeBytes: TimeSeries
-  /**
-   * The history of home's size and of the number of outcomes. It covers a whole day, so that it includes the night
-   * hours with little traffic.
-   */
+  /** Covers a whole day, so that it includes the night hours with little traffic. */
   readonly #day: { readonly bytes: TimeSeries; readonly outcomes: TimeSeries; readonly since: number }
   readonly #nearLimits = new Set<CapacityLimit>()
   #space: HomeSpace | null
@@ -85,7 +71,7 @@ export class CapacityMonitor {
     this.#day = { bytes, outcomes, since: now() }
   }
 
-  /** Samples the size of home and the number of outcomes. Must be called at least every few seconds. */
+  /** Must be called at least every few seconds. */
   tick(): void {
     const { home, admission, now } = this.#sources
     this.#space = home.space?.() ?? this.#space
@@ -105,10 +91,7 @@ export class CapacityMonitor {
     )
   }
 
-  /**
-   * A `headrace doctor` finding that says whether this machine can sustain the command rate that the default options
-   * are designed for. The current rate does not affect the finding.
-   */
+  /** The current rate does not affect this finding (see `sustainable-rate.ts`). */
   get sustainableRateFinding(): Finding {
     const { admission, limits, memory } = this.#sources
     const diskBytes = this.#space === null ? null : diskForOutcomes(this.#space, admission.outcomes)
@@ -139,10 +122,7 @@ export class CapacityMonitor {
     })
   }
 
-  /**
-   * Returns the disk space per outcome: the model's value or the measured value, whichever is higher. Large results,
-   * and the rows that commands add, need more space than the model predicts.
-   */
+  /** The higher of the model's and the measured value, because the model lacks large results and the rows that commands add. */
   #outcomeBytes(): number {
     const { recentOutcomes } = this.#forecast
     const measured = recentOutcomes < measuredOutcomesMin ? 0 : this.#homeBytes.growthWithin(recentMs) / recentOutcomes

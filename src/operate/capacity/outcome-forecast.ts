@@ -16,13 +16,9 @@ import { TimeSeries } from './time-series.ts'
 const spanMs = 600_000
 const spanCount = 3
 export const recentMs = spanCount * spanMs
-/**
- * To forecast the number of stored outcomes, the recent command rate is compared with the rate one retention period
- * ago. If the recent rate is at most this many times the earlier rate, the traffic of the last retention period is
- * assumed to repeat.
- */
+/** Up to this ratio of the recent rate to the rate one retention period ago, the load is assumed to repeat. */
 const repeatsFactorMax = 1.1
-/** The number of future points in time, spread over one outcome TTL, for which the number of stored outcomes is forecast. */
+/** The number of points in time, spread over one TTL, for which the forecast is computed. */
 const steps = 360
 
 export class OutcomeForecast {
@@ -42,7 +38,7 @@ export class OutcomeForecast {
     this.#ttlSeries = new TimeSeries(outcomeTtlMs + recentMs, now, 0)
   }
 
-  /** Records a sample for measuring the rate of outcomes. `decided` is the total number of outcomes that this owner has produced. */
+  /** `decided` is the total number of outcomes that this owner has produced. */
   record(now: number, decided: number): void {
     this.#ageMs = now - this.#startedAt
     this.#recentSeries.record(now, decided)
@@ -59,7 +55,7 @@ export class OutcomeForecast {
     return (Math.min(...Array.from({ length: spanCount }, (_, span) => inSpan(span))) * 1_000) / spanMs
   }
 
-  /** Returns the milliseconds until the number of outcomes grows from `stored` to `limit`, or null if it will not reach the limit. */
+  /** Returns null if the number of outcomes will not grow from `stored` to `limit`. */
   msUntil(stored: number, limit: number): number | null {
     if (stored >= limit) return 0
     const perMs = this.perSecond / 1_000

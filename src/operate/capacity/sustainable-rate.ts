@@ -12,20 +12,17 @@ import { memoryBytes } from '../../std/os/machine.ts'
 export interface Machine {
   readonly home: HomeKind
   readonly memoryBytes: number
-  /** The disk space that is available for outcomes, in bytes. Null if it is not known, as for a home on a database server. */
+  /** The space for outcomes. Null if it is not known, as for a home on a database server. */
   readonly diskBytes: number | null
 }
 
-/**
- * Returns the disk space that is available for outcomes: the free space, plus the space that the current outcomes
- * release when they expire. The app's rows never expire.
- */
+/** The free space, plus the space that the current outcomes release when they expire. The app's rows never expire. */
 export const diskForOutcomes = ({ leftBytes, homeBytes }: HomeSpace, outcomes: number): number =>
   leftBytes + Math.min(homeBytes, outcomes * outcomeCosts.sqlite.diskBytes)
 
 /**
- * Reports whether the machine has enough disk and memory for the target rate. A machine that is too small gets only the
- * level 'info', because most apps never reach that rate, and a running app warns based on its actual rate.
+ * A machine that is too small gets only the level 'info', because most apps never reach that rate, and a running app
+ * warns based on its actual rate.
  */
 export function checkSustainableRate(machine: Machine, limits: Pick<Limits, 'outcomeRetentionMs' | 'outcomesMax'>): Finding {
   const { home, diskBytes } = machine
@@ -50,11 +47,11 @@ export function checkSustainableRate(machine: Machine, limits: Pick<Limits, 'out
   return finding('room', 'info', found, undefined, { perSecond: Math.floor(perSecond), lacks: shortfalls.map(({ name }) => name) })
 }
 
-/** Checks which command rate the machine of a standby node can sustain, because a standby may become the owner. */
+/** A standby is checked too, because it may become the owner. */
 export const checkStandbyRate = (limits: Limits): Finding =>
   checkSustainableRate({ home: 'postgres', memoryBytes: memoryBytes(), diskBytes: null }, limits)
 
-/** Formats a rate, rounded down to two significant digits because the model is not more precise than that. */
+/** Rounds down to two significant digits, because the model is not more precise than that. */
 function rateText(perSecond: number): string {
   if (perSecond < 1) return 'less than 1 command a second'
   const step = 10 ** Math.max(0, Math.floor(Math.log10(perSecond)) - 1)

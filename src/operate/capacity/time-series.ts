@@ -7,15 +7,12 @@ const stepsMax = 360
 
 export class TimeSeries {
   readonly #stepMs: number
-  /** The recorded value at each step of the time series. The last value is the value at the time `#stepAt`. */
+  /** One value for each step. The last is the value at the time `#stepAt`. */
   readonly #values: number[]
   #stepAt: number
   #last: { readonly at: number; readonly value: number }
 
-  /**
-   * Creates a time series that records a number over the last `spanMs` milliseconds. For all times before `at`, the
-   * number is assumed to have been `value`.
-   */
+  /** For all times before `at`, the number is assumed to have been `value`. */
   constructor(spanMs: number, at: number, value: number) {
     this.#stepMs = spanMs / stepsMax
     this.#values = [value]
@@ -35,7 +32,7 @@ export class TimeSeries {
     this.#last = { at, value }
   }
 
-  /** Returns how much the tracked value grew in the `ms` milliseconds before the last recorded sample. */
+  /** Returns the growth in the `ms` before the last sample. */
   growthWithin(ms: number): number {
     if (ms <= 0) return 0
     const { at, value } = this.#last

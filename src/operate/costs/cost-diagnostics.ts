@@ -4,22 +4,13 @@ import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import type { CommandCost, Fallback, RecentCosts } from '../../owner/batch/cost-accounting.ts'
 
-/**
- * When `headrace doctor` reports the cost of commands, its text lists at most this many command names. The full list is
- * in the details of the finding called `commands`.
- */
+/** The text lists at most this many commands. The full list is in the details of the finding `commands`. */
 const namedMax = 3
-/**
- * `headrace doctor` gives advice on speeding up a command once its recent executions have taken this many milliseconds
- * in total, which is 5% of a minute.
- */
+/** A command gets advice once its recent executions have taken this long in total, which is 5% of a minute. */
 const adviceMsMin = 3_000
-/**
- * The doctor's advice on an expensive command is reported as a warning if all handlers together have taken at least
- * this share of the owner's time.
- */
+/** The advice is a warning if all handlers together have taken this share of the owner's time. */
 const busyShareMin = 0.5
-/** A fallback is reported as a cause of a command's cost if it has occurred in at least this share of the attempts. */
+/** A fallback counts as a cause of a command's cost if it has occurred in this share of the attempts. */
 const fallbackShareMin = 0.1
 
 export interface Advice {
@@ -30,7 +21,6 @@ export interface Advice {
 const guide = 'docs/start/commands.md#tables'
 const moveOutRemedy = 'Call outside services in the `perform` of a follow-up, or before you submit the command.'
 
-/** Returns the findings about the most expensive commands, or an empty list if no command has run recently. */
 export function costFindings(recent: RecentCosts, definitions: ReadonlyMap<string, AnyCommand>): Finding[] {
   const { overMs, commands } = recent
   const costliest = commands.slice(0, namedMax)

@@ -7,20 +7,17 @@ import { explainFallback } from './cost-diagnostics.ts'
 import { addCost, type CommandCost, type Fallback, type RecentCosts } from '../../owner/batch/cost-accounting.ts'
 import { RollingWindow } from '../../std/collections/rolling-window.ts'
 
-/** These fallback reasons are logged because they come from a table's schema or declaration, and are not visible in the handler's code. */
+/** These reasons come from a table's schema or declaration, and are not visible in the handler's code. */
 const loggedReasons: ReadonlySet<Fallback['reason']> = new Set(['side-effects', 'cascade', 'two-keys', 'view'])
 
 export class CostHistory {
   readonly #app: string
   readonly #now: () => number
   readonly #window: RollingWindow<Map<string, CommandCost>>
-  /**
-   * The pairs of fallback reason and command name that were already logged. Costs are recorded only for commands that
-   * the app defines, so this set is bounded.
-   */
+  /** Pairs of reason and command name. The set is bounded, because only the app's own commands have costs. */
   readonly #logged = new Set<string>()
 
-  /** `now` is a monotonic clock, in milliseconds. */
+  /** `now` is a monotonic clock. */
   constructor(app: string, now: () => number = () => performance.now()) {
     this.#app = app
     this.#now = now

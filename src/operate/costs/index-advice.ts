@@ -18,7 +18,7 @@ import type { QueryLoader } from '../../link/contract.ts'
 
 /** Scanning or sorting this many rows is worth a warning. */
 const manyRows = 1_000
-/** After this many milliseconds, the doctor gets the findings of the previous check, and the current check goes on. */
+/** After this time, the doctor gets the findings of the previous check, and the current check goes on. */
 const waitMsMax = 1_500
 
 interface Source {

@@ -10,7 +10,7 @@ import { fieldOf } from '../../std/errors/thrown-values.ts'
 import type { Operations } from '../../link/contract.ts'
 import { rethrowExplainingRelease } from '../../link/forward.ts'
 
-/** A dead letter in the form that operators receive. `id` is the id that the caller sent, and `caller` and `input` are parsed JSON. */
+/** `id` is the id that the caller sent, and `caller` and `input` are parsed JSON. */
 export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input' | 'followUp'> {
   /** The caller's identity, or null if the command had none. */
   readonly caller: unknown
@@ -81,7 +81,7 @@ export function inspectDeadLetters(operations: Required<Operations>): DeadLetter
   }
 }
 
-/** Returns the id that the caller sent. Home stores an id as command/tenant/id, which makes it unique across all commands and tenants. */
+/** Home stores an id as command/tenant/id, which makes it unique across all commands and tenants. */
 export const callerIdOf = (storedId: string): string => storedId.split('/').slice(2).join('/')
 
 function documentOf(deadLetter: DeadLetter): DeadLetterDocument {
@@ -94,12 +94,8 @@ function documentOf(deadLetter: DeadLetter): DeadLetterDocument {
 }
 
 export interface DeadLetterFilter {
-  /** Matches only the dead letters of the command with this name. */
   readonly command?: string | undefined
-  /**
-   * Matches the dead letters that have this error code, or whose error message or message pattern (see `errorPattern`)
-   * contains this text.
-   */
+  /** Matches an error code, or a part of the message or of its pattern (see `errorPattern`). */
   readonly error?: string | undefined
 }
 
@@ -109,9 +105,8 @@ export function matchesFilter(deadLetter: DeadLetterDocument, { command, error }
 }
 
 /**
- * The page limits: the number of dead letters in the first page, the maximum number in any page, and the approximate
- * maximum size of a page in characters. The size is limited because the owner reads a whole page at once, including all
- * inputs. Earlier releases enforce only the number of dead letters.
+ * The size of a page is limited too, because the owner reads a whole page at once, including all inputs. Earlier
+ * releases enforce only the number of dead letters.
  */
 const firstPageSize = 100
 const pageSizeMax = 1_000
@@ -153,11 +148,9 @@ interface ErrorGroup {
   /** The pattern that the error messages of these dead letters share, with # in place of ids and numbers. */
   readonly error: string
   count: number
-  /** The number of dead letters in the group that block their keys. */
   blocking: number
-  /** The number of dead letters in the group, by command name. */
   readonly commands: Map<string, number>
-  /** The position of the first dead letter in this group of dead letters with the same error. */
+  /** The position of the group's first dead letter. */
   readonly first: number
   firstDiedAt: number
   lastDiedAt: number
@@ -166,7 +159,7 @@ interface ErrorGroup {
 export interface ErrorGroups {
   /** The most frequent error is first. */
   readonly groups: readonly ErrorGroup[]
-  /** The number of dead letters that match the filter, including those that have no group because `groupsMax` was reached. */
+  /** Includes the dead letters that have no group because `groupsMax` was reached. */
   readonly matching: number
 }
 

@@ -25,36 +25,29 @@ type OnEnd = (position: number, end: 'queued' | 'dropped' | 'gone') => void
 export interface RedriveOptions {
   /** Stops the redrive after the request that is currently in flight. */
   readonly signal: AbortSignal
-  /** The redrive fails if it makes no progress for this many milliseconds. */
+  /** The redrive fails if it makes no progress for this long. */
   readonly stalledMsMax?: number
-  /** Receives sentences about the progress. */
   report(line: string): void
 }
 
 /** This time is longer than the time that a node waits for an owner to become available. */
 const stalledMsDefault = 60_000
-/** The maximum number of dead letters in one run. It is limited because the whole list is held in memory. */
+/** The whole list is held in memory. */
 const runDeadLettersMax = 2_000_000
-/**
- * Each pass over the dead letters begins by redriving only a few per request, because new commands for a key wait
- * behind that key's redriven commands, which may all fail again.
- */
+/** Each pass begins with small pages, because new commands of a key wait behind its redriven commands, which may fail again. */
 const pageSizeMin = 8
 const pageSizeMax = 1_000
-/** If a page takes longer than this to apply, the page size is reduced, because new commands wait while a page is applied. */
+/** After a slower page, the page size is reduced, because new commands wait while a page is applied. */
 const pageMsMax = 200
 const retryBackoff = { baseMs: 20, maxMs: 500 }
 const progressMs = 2_000
 
-/**
- * The error codes that are retried in addition to the codes that `errorTable` marks as retryable. They occur while the
- * node, its balancer or its owner is being replaced.
- */
+/** Retried besides the retryable codes of `errorTable`. They occur while the node, its balancer or its owner is replaced. */
 const retryableCodePattern = /^(node-unreachable|answer-unreadable|fenced|storage-failed|http-(50[2-4]|52[0-4]|530))$/
-/** Matches the error codes which mean that the request was refused before it reached the owner. */
+/** These codes mean that the request was refused before it reached the owner. */
 const refusedCodePattern = /^(admin-refused|parameter-invalid|http-4\d\d)$/
 
-/** Sets `frees` on each dead letter whose key this run will unblock, because the run includes the dead letter that blocks the key. */
+/** Sets `frees` on each dead letter whose key is blocked by a dead letter of this run. */
 function markUnblockedKeys(deadLetters: readonly RedriveItem[]): RedriveItem[] {
   const unblockedKeys = new Set(deadLetters.filter(({ blocks }) => blocks).map(({ key }) => key))
   return deadLetters.map((deadLetter) => (unblockedKeys.has(deadLetter.key) ? { ...deadLetter, frees: true } : deadLetter))
@@ -120,14 +113,11 @@ export class RedriveRun {
     }
   }
 
-  /**
-   * Makes one pass over the dead letters, and sends them to the owner. Resolves with the dead letters that were
-   * deferred for lack of capacity, in order of position.
-   */
+  /** Resolves with the deferred dead letters, in order of position. */
   async #runPass(deadLetters: readonly RedriveItem[], matched: number, onEnd: OnEnd | undefined): Promise<RedriveItem[]> {
     const deferred: RedriveItem[] = []
     const deferredKeys = new Set<string>()
-    /** The dead letters that have been taken from the list to redrive, but that the owner has not processed yet. */
+    /** Taken from the list, but not yet processed by the owner. */
     let next: RedriveItem[] = []
     let size = pageSizeMin
     const deferIfBlocked = (deadLetter: RedriveItem): boolean => deferredKeys.has(deadLetter.key) && deferred.push(deadLetter) > 0
@@ -168,7 +158,6 @@ export class RedriveRun {
     )
   }
 
-  /** Prints a progress message, at most once per `progressMs`. */
   #noteThrottled(line: string): void {
     if (performance.now() - this.#reportedAt < progressMs) return
     this.#reportedAt = performance.now()

@@ -25,15 +25,14 @@ import {
 } from '../../link/doctor-report-contract.ts'
 import { nodeFindings } from './cluster-diagnostics.ts'
 
-/** The timeout for all probes, in milliseconds. The owner and the database probes time out earlier, so that they can report the reason. */
+/** The owner and the database probes time out earlier, so that they can report the reason. */
 const responseMsMax = 4_000
-/** The maximum number of dead letters to read from an owner that runs an earlier release. */
 const legacyDeadLettersMax = 100
 
 export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'> &
   Partial<ComponentOperations>
 
-/** The order of the findings in the report. A problem found by an earlier check may be the cause of the problems found by later checks. */
+/** A problem that an earlier check finds may be the cause of those that later checks find. */
 const checkOrder = [
   'process',
   'database',
@@ -66,7 +65,6 @@ const componentChecks: Readonly<Record<ComponentKind, { readonly check: string; 
   'transaction': { check: 'in-doubt', one: 'transaction in doubt', many: 'transactions in doubt' },
   'saga': { check: 'parked-sagas', one: 'parked run' },
 }
-/** The maximum number of places that a check names, such as the groups that have dead messages. */
 const placesMax = 5
 const urgency: Readonly<Record<Level, number>> = { error: 0, warn: 1, unknown: 2, info: 3, ok: 3 }
 
@@ -80,13 +78,12 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
     // Request no items, because RabbitMQ holds a group's dead messages while it lists them.
     node.componentAttention === undefined ? [] : listComponents(node as ComponentOperations, 0),
   ])
-  // A running node serves the list of nodes from memory. So if not even the request for that list gets a response, the node's
-  // process is down or hanging.
+  // A running node serves its list of nodes from memory. If not even that request gets a response, the process is down or hangs.
   if (!('answer' in status || 'answer' in nodes || 'answer' in problems))
     return reportOf([...noProcessFindings(nodes), ...componentFindings(components)])
   const databaseFindings =
     'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
-  // If a fresh database probe has found an error, omit the database problem that the owner recorded earlier.
+  // A fresh probe's error replaces the database problem that the owner recorded earlier.
   const isNew = ({ check }: Finding): boolean => check !== 'database' || !databaseFindings.some(isDatabaseFailure)
   const findings = [
     ...databaseFindings,
@@ -100,7 +97,7 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
   return reportOf(findings.sort((a, b) => urgency[a.level] - urgency[b.level] || rank(a) - rank(b)))
 }
 
-/** Returns true for a failed probe of a database. An error about a database's engine does not mean that the database is down. */
+/** An error about a database's engine does not mean that the database is down. */
 const isDatabaseFailure = ({ check, level }: Finding): boolean => check === 'database' && level === 'error'
 
 /** Returns one finding for each of the places that have the most dead messages, transactions in doubt or parked runs. */

@@ -8,25 +8,18 @@ import { shellWord } from '../../std/text/shell-quoting.ts'
 import type { BlockedKeyInfo, BlockCause } from '../../owner/backlog/blocked-keys.ts'
 import { probeMsMax } from './database-probes.ts'
 
-/**
- * The limits on reading dead letters, in total and per page. The oldest are read first. The limits are needed because
- * each dead letter includes its input.
- */
+/** Reading is limited, because each dead letter includes its input. The oldest are read first. */
 const deadLettersReadMax = 500
 const pageMax = 50
 const pageBytesMax = 1024 ** 2
 const pagesMax = 20
-/**
- * The maximum number of blocked keys that are grouped by their error. Each key requires computing an error pattern on
- * the thread that applies commands.
- */
+/** Only this many keys are grouped, because each needs an error pattern, computed on the thread that applies commands. */
 const explainedMax = 2_000
 /** The number of characters of an error pattern that are compared when errors are grouped. */
 const patternMax = 200
-/** The maximum number of errors that are reported, and of keys that are named for each error. */
 const errorsMax = 5
 const keysMax = 3
-/** A command that is still being retried after this many milliseconds needs an operator's attention. */
+/** A command that is still being retried after this time needs an operator's attention. */
 const transientMsMax = 5_000
 
 type DeadLetterInfo = BlockCause & Pick<DeadLetter, 'key' | 'blocks'>
@@ -34,9 +27,8 @@ type DeadLetterInfo = BlockCause & Pick<DeadLetter, 'key' | 'blocks'>
 export interface DeadLetterSummary {
   readonly dead: number
   readonly deadEvents: number
-  /** The number of events that are waiting to be published. */
   readonly events: number
-  /** The oldest dead letters. The list is incomplete if there are many. */
+  /** Incomplete if there are many. */
   readonly oldest: readonly DeadLetterInfo[]
 }
 
@@ -83,10 +75,7 @@ export function deadLetterFindings(deadLetters: ProbeResult<DeadLetterSummary>):
   ]
 }
 
-/**
- * Returns one finding for each group of keys that the same error blocks. Keys blocked by a dead letter come first.
- * Within each kind, the error with the most keys comes first.
- */
+/** One finding for each error. Keys that a dead letter blocks come first, and within each kind the error with the most keys. */
 export function keyFindings(blocked: Iterable<BlockedKeyInfo>, deadLetters: ProbeResult<DeadLetterSummary>): Finding[] {
   const blocking = new Map(
     ('answer' in deadLetters ? deadLetters.answer.oldest : []).filter(({ blocks }) => blocks).map((each) => [each.key, each]),
@@ -95,8 +84,8 @@ export function keyFindings(blocked: Iterable<BlockedKeyInfo>, deadLetters: Prob
   const explained = { held: 0, others: 0 }
   let unread = 0
   for (const each of blocked) {
-    // Prefer the dead letter from home as the cause of the blocked key. The owner's memory has no dead letters from before this
-    // owner started, and only home shows which dead letters have since been dropped.
+    // Prefer the dead letter from home. The owner's memory has no dead letters from before this owner started, and only
+    // home shows which dead letters have since been dropped.
     const deadLetter = each.retryAt === null ? blocking.get(each.key) : undefined
     if (deadLetter !== undefined) keys.push({ ...each, cause: deadLetter })
     else if (each.cause === null || explained[each.retryAt === null ? 'held' : 'others']++ < explainedMax) keys.push(each)
@@ -157,10 +146,7 @@ export function formatKeys(keys: readonly string[], count: number): string {
   return `The ${count === 1 ? 'key' : 'keys'} ${names}${count > keys.length ? ` and ${count - keys.length} more` : ''}`
 }
 
-/**
- * Returns the message pattern by which similar errors are grouped. The last word of a truncated message is omitted, so
- * that the result is a substring of the pattern that `headrace dlq` matches.
- */
+/** Omits the last word of a truncated message, so that the result is a substring of the pattern that `headrace dlq` matches. */
 function patternOf(key: string, { id, message }: BlockCause): string {
   const wholeWords = message.length < quotedCharactersMax ? message : message.slice(0, message.lastIndexOf(' ') + 1)
   return errorPattern({ id, key, message: wholeWords }).slice(0, patternMax)
@@ -172,15 +158,14 @@ function describeCommonCause([first, ...others]: readonly [DeadLetterInfo, ...De
 }
 
 function redriveAllCommand(key: string, cause: BlockCause): string {
-  // Cut the error message pattern at the first control character. The terminal would show that character as an escape sequence,
-  // so the printed redrive command would match no dead letter.
+  // Cut at the first control character. The terminal would show it escaped, so the printed command would match no dead letter.
   const error = /^\P{C}*/u.exec(patternOf(key, cause))?.[0].trim() || cause.code
   return `headrace dlq redrive --all --command ${shellWord(cause.command)} --error ${shellWord(error)}`
 }
 
 const describeCause = ({ code, message }: BlockCause): string => `${code}: ${asSentence(message)}`
 
-/** Groups items by name, largest group first. Each group preserves the order of its items. */
+/** The largest group is first. Each group preserves the order of its items. */
 export function groupsOf<T>(all: readonly T[], nameOf: (each: T) => string): [T, ...T[]][] {
   return [...groupBy(all, nameOf).values()].sort((a, b) => b.length - a.length)
 }

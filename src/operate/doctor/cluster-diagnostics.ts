@@ -8,7 +8,6 @@ import type { NodeStatus } from '../../link/contract.ts'
 import { asSentence, type Finding, finding } from '../../link/doctor-report-contract.ts'
 import type { PartitionView } from '../../link/partition-contract.ts'
 
-/** The maximum number of nodes that one finding lists by name. */
 const namedMax = 5
 /** The load counts as uneven from this skew on, but only if the busiest partition finishes this many commands per second. */
 const unevenSkewMin = 1.5

@@ -48,10 +48,7 @@ export function announceConnections(app: Definition, partitions: number | null):
   }
 }
 
-/**
- * Returns one finding for each database that responds, which says whether its server has room for the app's nodes.
- * Databases and shards that share a server also share its limits.
- */
+/** Returns one finding for each database that responds. Databases and shards that share a server also share its limits. */
 export async function checkConnectionLimits(app: App, partitions: number | null, liveNodes: number | Promise<number>): Promise<Finding[]> {
   const plans = plansOf(app, partitions)
   const reads = plans.map(async ({ handle }) => (await Promise.all((handle.shards ?? [handle]).map(readLimits))).flat())

@@ -12,14 +12,10 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import { timedOut } from '../../std/async/timeout.ts'
 
-/** The timeout of a probe, in milliseconds. It is shorter than the timeout of the whole diagnosis. */
+/** Shorter than the timeout of the whole diagnosis. */
 export const probeMsMax = 3_000
-/**
- * A transaction younger than this many milliseconds is reported as blocking a batch only if it is known to hold the row
- * lock, because it may be the batch's own transaction.
- */
+/** A younger transaction is reported only if it is known to hold the row lock, because it may be the batch's own. */
 const suspectMsMin = 1_000
-/** The maximum number of lock-holding transactions that one finding of `headrace doctor` lists. */
 const holdersMax = 3
 
 const isOnServer = (handle: DatabaseHandle): handle is ParticipantHandle =>
@@ -42,7 +38,6 @@ export async function probeDatabase<T>(
   }
 }
 
-/** Creates the operation that reports whether this node can reach each database server, and whether its engine is supported. */
 export function databasesOperation(databases: readonly DatabaseHandle[]): () => Promise<Finding[]> {
   return singleFlight(async () => (await Promise.all(databases.filter(isOnServer).map(checkServer))).flat())
 }
@@ -88,7 +83,7 @@ export interface LockHolderReport {
   readonly holders: readonly LockHolder[]
 }
 
-/** Finds the sessions that hold a lock, and describes them in text. Never rejects. */
+/** Never rejects. */
 export async function findLockHolders(handle: DatabaseHandle | undefined, lock: LockedResource): Promise<LockHolderReport> {
   const keepShort = 'Keep transactions on these rows short.'
   const unknownHolder = (reason: string, remedy: string): LockHolderReport => ({

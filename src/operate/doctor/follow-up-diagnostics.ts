@@ -7,7 +7,7 @@ import { formatElapsed, pluralize } from '../../std/text/format.ts'
 import type { FailingPerform } from '../../owner/follow-ups/failing-performs.ts'
 import type { DetectedProblem } from './problem-log.ts'
 
-/** A delay is reported from this many milliseconds. Shorter delays are normal when many follow-ups are due at once. */
+/** Shorter delays are normal when many follow-ups are due at once. */
 const lateMsMin = 60_000
 /** A command's `perform` is reported once this many consecutive calls have failed. */
 const failedCallsMin = 3

@@ -34,20 +34,17 @@ import type { DetectedProblem } from './problem-log.ts'
 import type { Backlog } from '../../owner/backlog/backlog.ts'
 import type { BatchPhase } from '../../owner/observer.ts'
 
-/** A wait shorter than this many milliseconds is not reported as a problem. */
+/** A shorter wait is not reported as a problem. */
 const problemMsMin = 1_000
 /** The minimum number of refusals within a few seconds that is reported as an overload. */
 const floodRefusalsMin = 10
-/**
- * The maximum number of tables whose lock holders are looked up, each on a separate connection, and the maximum number
- * of keys or tenants that a finding names.
- */
+/** The lock holders of each table are looked up on a separate connection. A finding names at most `namedMax` keys or tenants. */
 const tablesMax = 3
 const namedMax = 3
 
 export interface HealthCheckSources {
   readonly databases: readonly DatabaseHandle[]
-  /** The name of the database that is home. Null if home is a separate file. */
+  /** Null if home is a separate file. */
   readonly homeName: string | null
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly costHistory: CostHistory
@@ -80,7 +77,7 @@ export class HealthChecks {
     this.#sources = sources
   }
 
-  /** Returns the findings for `headrace doctor`, including findings for the checks that pass. */
+  /** Includes the checks that pass. */
   async findings(): Promise<Finding[]> {
     const { home, tenants, relay, commands, costHistory } = this.#sources
     const deadLetters = readDeadLetters(home)
@@ -96,7 +93,7 @@ export class HealthChecks {
     return [...found, ...eventFindings(relay.held, 'answer' in read ? read.answer.events : null), ...deadLetterFindings(read)]
   }
 
-  /** Returns the current problems. Dead letters and unpublished events are not included, because they are logged separately. */
+  /** Leaves out dead letters and unpublished events, because they are logged separately. */
   detect(deadLetters: () => Promise<ProbeResult<DeadLetterSummary>> = () => readDeadLetters(this.#sources.home)): DetectedProblem[] {
     const { home, backlog, stalls, tenants, writeHealth } = this.#sources
     const problems: DetectedProblem[] = []
@@ -148,8 +145,7 @@ export class HealthChecks {
       const slow = `The current work has taken ${formatElapsed(ms)} so far, in several steps. ${batch} last waited for ${waitsFor[phase]}.`
       return finding('home', 'warn', slow, 'Check again to see which step is slow. The slow step blocks all other commands.', details)
     }
-    // After a failure, report the batch's total time instead of the time in its current phase, because the phases restart with
-    // each attempt.
+    // After a failure, report the batch's total time, because the phases restart with each attempt.
     const waits = `${batch} waited ${formatElapsed(failure === null ? phaseMs : ms)} so far for ${waitsFor[phase]}.`
     const found =
       failure === null ? waits : `${waits} The last attempt failed: ${asSentence(failure.message.slice(0, quotedCharactersMax))}`
@@ -198,8 +194,8 @@ export class HealthChecks {
   }
 
   /**
-   * Describes a group of keys that wait for locked rows in one table. Only the lock of the first key, which has waited
-   * longest, is looked up. The other keys may be waiting for other rows and sessions.
+   * The keys wait for rows of one table. Only the lock of the first key, which has waited longest, is looked up. The
+   * other keys may be waiting for other rows and sessions.
    */
   async #lockedRowFinding(group: readonly [LockBlockedKey, ...LockBlockedKey[]]): Promise<Finding> {
     const [{ key, database, table, row = null, command, ms }] = group

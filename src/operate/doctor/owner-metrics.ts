@@ -4,13 +4,11 @@ import type { StallTracker } from './stall-tracker.ts'
 import type { TenantCounts } from './tenant-counts.ts'
 import type { Backlog } from '../../owner/backlog/backlog.ts'
 
-/** The maximum number of tables, and of tenants, that the metrics name. */
 const namesMax = 5
 
 /**
- * Returns the age of the oldest waiting command that is not parked. Commands that are only in home are ignored, because
- * they are newer than the commands in memory. `inQueueSince` is the time since which the oldest command in the command
- * queue has been waiting.
+ * Commands that are only in home are ignored, because they are newer than the commands in memory. `inQueueSince` is the
+ * time since which the oldest command in the command queue has been waiting.
  */
 export function oldestUnparkedMs(backlog: Backlog, inQueueSince: number | null, now: number): number {
   let since = inQueueSince ?? now
@@ -29,8 +27,7 @@ export function ownerHealthMetrics(stalls: StallTracker, tenants: TenantCounts, 
     const name = `${database} ${table}`
     if (tables.size < namesMax && !tables.has(name)) tables.set(name, { database, table, ms })
   }
-  // During the backoff after a failure, `work.phase` still names the step of the batch that failed. Do not report that time as a
-  // commit in progress.
+  // During the backoff after a failure, `work.phase` still names the step that failed.
   const isCommitting = work !== null && work.failure === null && (work.phase === 'commit' || work.phase === 'keep')
   return {
     batchMs: work?.ms ?? 0,

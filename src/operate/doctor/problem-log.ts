@@ -10,19 +10,13 @@ import { formatElapsed } from '../../std/text/format.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
 const pollEveryMs = 1_000
-/**
- * How long a problem must persist before it is logged. The value is chosen so that a problem is logged when the fifth
- * consecutive health poll finds it, even if the timer fires slightly early.
- */
+/** A problem is logged when the fifth consecutive poll finds it, even if the timer fires slightly early. */
 const sustainedMs = 3.5 * pollEveryMs
 
 /** A problem that was detected from state in memory. Only `explain` may query a database, and it never rejects. */
 export interface DetectedProblem {
   readonly check: string
-  /**
-   * The health checks that cannot detect anything while this problem lasts. The problems that those checks found are
-   * not considered resolved during that time.
-   */
+  /** The checks that cannot detect anything while this problem lasts. Their problems do not count as resolved meanwhile. */
   readonly hides?: readonly string[]
   explain(): Promise<readonly Finding[]> | readonly Finding[]
 }
@@ -39,7 +33,6 @@ export class ProblemLog {
   readonly #lifetime: Lifetime
   readonly #tracked = new Map<string, TrackedProblem>()
 
-  /** Polls for problems until `lifetime` is closed. */
   static watch(app: string, lifetime: Lifetime, detect: () => readonly DetectedProblem[]): void {
     const log = new ProblemLog(app, lifetime)
     lifetime.every(pollEveryMs, 'idle', () => (hasSubscribers('headrace:notice') ? log.update(detect()) : undefined))

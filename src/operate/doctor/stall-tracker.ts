@@ -7,33 +7,20 @@ import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../../owner/command.ts'
 import type { BatchPhase, StallObserver } from '../../owner/observer.ts'
 
-/** The maximum number of tracked keys that wait for a row lock. At the limit, the keys that were blocked first are retained. */
+/** At this limit, the keys that were blocked first are retained. */
 const keysMax = 1_000
-/**
- * A key that waits for a row lock is no longer tracked when its next attempt is overdue by this many milliseconds,
- * because its commands must have been refused or dropped.
- */
+/** A key whose next attempt is this overdue is forgotten, because its commands must have been refused or dropped. */
 const lateMsMax = 10_000
-/**
- * Commits count as slow if consecutive commits each took at least `each`, and at least `together` in total. Slow
- * commits are reported for a period of `reported`. All values are in milliseconds.
- */
+/** Consecutive commits are slow if each took `each`, and all took `together`. They are then reported for `reported`. */
 const slowMs = { each: 500, together: 3_000, reported: 10_000 }
 
 export interface CurrentWork {
   readonly phase: BatchPhase
-  /** The time since the batch loop entered its current phase, such as running the handlers or committing, in milliseconds. */
   readonly phaseMs: number
-  /**
-   * The time since the batch loop began its current work, or since that work last committed some of its commands, in
-   * milliseconds. Includes all attempts.
-   */
+  /** The time since the work began, or last committed some of its commands. Includes all attempts. */
   readonly ms: number
   readonly commands: number
-  /**
-   * The storage error with which the last attempt of the batch loop's current work failed. The work is then retried.
-   * Null if there was no such error.
-   */
+  /** The storage error of the last attempt, after which the work is retried. Null if there was none. */
   readonly failure: { readonly code: ErrorCode; readonly message: string } | null
 }
 
@@ -42,16 +29,16 @@ export interface LockBlockedKey {
   readonly command: string
   readonly database: string
   readonly table: string | null
-  /** The locked row in `table`, if the server reports it. */
+  /** The locked row, if the server reports it. */
   readonly row?: string | undefined
-  /** The time since a command of this key first backed off because of a lock, in milliseconds. Any outcome for the key resets it. */
+  /** The time since a command of this key first backed off because of a lock. Any outcome for the key resets it. */
   readonly ms: number
 }
 
 export interface StallSnapshot {
-  /** The current work of the batch loop. Null while the loop is idle. */
+  /** Null while the loop is idle. */
   readonly work: CurrentWork | null
-  /** The keys that are waiting for a row lock, longest wait first. */
+  /** The longest wait is first. */
   readonly lockBlocked: readonly LockBlockedKey[]
 }
 
@@ -63,13 +50,12 @@ export class StallTracker implements StallObserver {
   readonly #lockBlocked = new Map<string, Omit<LockBlockedKey, 'ms'> & { readonly since: number; readonly lastConflictAt: number }>()
   #slow: { readonly count: number; readonly ms: number; readonly at: number } | null = null
 
-  /** `retryMaxMs` is the longest delay between two attempts for a key. `now` is a monotonic clock, in milliseconds. */
+  /** `retryMaxMs` is the longest delay between two attempts for a key. `now` is a monotonic clock. */
   constructor(retryMaxMs: number, now: () => number = () => performance.now()) {
     this.#expiryMs = retryMaxMs + lateMsMax
     this.#now = now
   }
 
-  /** Records that the batch loop has started a unit of work, which lasts until `workEnded` is called. */
   workStarted(phase: BatchPhase, commands: number): void {
     const at = this.#now()
     this.#work = { phase, phaseAt: at, at, commands, failure: null }
@@ -82,8 +68,8 @@ export class StallTracker implements StallObserver {
   }
 
   /**
-   * The most recent storage error, or null if there was none recently. The error is returned even if the batch loop is
-   * no longer retrying the work that failed, because the loop may have given up and refused the commands.
+   * Null if there was no recent storage error. The error outlasts the retries, because the loop may have refused the
+   * commands.
    */
   get lastFailure(): HeadraceError | null {
     const failed = this.#lastFailure
@@ -122,12 +108,12 @@ export class StallTracker implements StallObserver {
     for (const command of outcomes.keys()) if (!repeated.has(command)) this.#lockBlocked.delete(command.entry.key)
   }
 
-  /** Records the duration of a finished commit. A SQLite commit blocks the thread, so it cannot be observed while it is in progress. */
+  /** A SQLite commit blocks the thread, so it cannot be observed while it is in progress. */
   recordCommitTime(ms: number): void {
     this.#slow = ms < slowMs.each ? null : { count: (this.#slow?.count ?? 0) + 1, ms: (this.#slow?.ms ?? 0) + ms, at: this.#now() }
   }
 
-  /** The number and the total duration of the most recent slow commits. Null if the recent commits were not slow. */
+  /** Null if the recent commits were not slow. */
   get slowCommits(): { readonly count: number; readonly ms: number } | null {
     const slow = this.#slow
     return slow !== null && slow.ms >= slowMs.together && this.#now() - slow.at <= slowMs.reported ? slow : null

@@ -20,13 +20,13 @@ export interface TenantCount extends Readonly<Count> {
 }
 
 export interface RecentTenantCounts {
-  /** The period that the counts cover, in milliseconds. It is 5 to 10 seconds, or less just after startup. */
+  /** The counts cover 5 to 10 seconds, or less just after startup. */
   readonly overMs: number
-  /** The number of refused commands, summed over all tenants. */
+  /** Summed over all tenants. */
   readonly refused: number
   /** How many of the refused commands were refused by a rate limit, and not for lack of capacity. */
   readonly limited: number
-  /** The busiest tenants, in descending order of the number of commands sent. */
+  /** The tenant that sent the most commands is first. */
   readonly greediest: readonly TenantCount[]
 }
 
@@ -38,7 +38,7 @@ export class TenantCounts {
   readonly #window: RollingWindow<ReturnType<typeof newPeriod>>
   #period: ReturnType<typeof newPeriod>
 
-  /** `now` is a monotonic clock, in milliseconds. */
+  /** `now` is a monotonic clock. */
   constructor(now: () => number = () => performance.now()) {
     this.#now = now
     this.#window = new RollingWindow(5_000, 2, now(), newPeriod)

@@ -100,7 +100,7 @@ export class ActivitySamples {
     return this.#samples.filter((sample) => sample.at > at)
   }
 
-  /** Returns the number of finished commands per second in the last minute, for each command name. */
+  /** Returns the finished commands per second in the last minute. */
   ratesByName(now: number): Map<string, number> {
     const seconds = Math.max(1, (now - (this.#periods[0] ?? this.current).startedAt) / 1_000)
     const rates = new Map<string, number>()

@@ -10,29 +10,27 @@ import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
 
 export type Origin = Pick<FollowUpOrigin, 'cause' | 'dueAt' | 'performed'>
 
-/** Operators see this many characters of the result of `perform`. */
 export const performedCharactersMax = 1_000
 
-/** The facts about a command that its outcome lacks. */
 export interface CommandDetails extends Pick<Entry, 'id' | 'position' | 'key' | 'input' | 'caller' | 'acceptedAt' | 'traceparent'> {
   readonly followUp?: Origin | undefined
 }
 
 export interface RecentCommand extends CommandDetails {
-  /** The time from acceptance to the outcome, in milliseconds. */
+  /** The time from acceptance to the outcome. */
   readonly ms: number
 }
 
-/** The oldest batch is dropped once the other batches have this many commands, or while all batches have more than this many characters. */
+/** The oldest batch is dropped once the others have this many commands, or while all have more than this many characters. */
 const commandsMax = 10_000
 const charactersMax = 8 * 1024 ** 2
 /** No key, id or JSON text contains this character. */
 const separator = '\0'
-/** Separates a command's input from its caller, its trace context and its result of `perform`, which many commands lack. No JSON text contains this character. */
+/** Separates the input from the caller, the trace context and the result of `perform`. No JSON text contains this character. */
 const innerSeparator = '\x01'
 const textsPerCommand = 2
 const numbersPerCommand = 4
-/** The numbers of the commands are in a ring with this many places. It holds `commandsMax` commands and two of the largest batches. */
+/** The ring of the commands' numbers holds `commandsMax` commands and two of the largest batches. */
 const ringPlaces = 2 ** 15
 
 interface KeptBatch {
@@ -68,7 +66,10 @@ export class RecentCommands {
     this.completeSince = now
   }
 
-  /** Adds a command of a batch. `endBatch` must follow before anything is read. Without `keepsInput`, its input, its caller and its result of `perform` are not kept. */
+  /**
+   * `endBatch` must follow before anything is read. Without `keepsInput`, the input, the caller and the result of
+   * `perform` are not kept.
+   */
   add({ id, position, key, input, caller, acceptedAt, traceparent, followUp }: Entry, name: string, ms: number, keepsInput = true): void {
     if (this.#names[this.#nameIndex] !== name) {
       this.#nameIndex = this.#names.indexOf(name)
@@ -112,12 +113,12 @@ export class RecentCommands {
     }
   }
 
-  /** Returns the commands that have finished last, newest first. */
+  /** The newest is first. */
   latest(limit: number): RecentCommand[] {
     return this.#select(() => () => true, limit)
   }
 
-  /** Returns the commands at these positions. Of a command that has finished again after a redrive, it returns the last run. */
+  /** Of a command that has finished again after a redrive, this returns the last run. */
   at(positions: readonly number[]): Map<number, RecentCommand> {
     const wanted = new Set(positions)
     const found = this.#select((batch) => (index) => wanted.delete(this.#numberAt(batch, index, 0)), wanted.size)
@@ -151,7 +152,6 @@ export class RecentCommands {
     }, limit)
   }
 
-  /** Calls `visit` for each command that has finished after the given time. */
   forEachSince(time: number, visit: (command: string, key: string, ms: number) => void): void {
     for (const batch of this.#batches) {
       if (batch.finishedAt <= time) continue

@@ -16,15 +16,11 @@ import { RecentCommands } from './recent-commands.ts'
 import { Rejections } from './rejections.ts'
 import { StepLog } from './step-log.ts'
 
-/** The failed attempts are kept for this many commands. Each command keeps its last `attemptsMax` attempts. */
 const failingCommandsMax = 500
 const attemptsMax = 10
 /** The mean duration of `perform` mostly reflects this many calls. */
 const performCallsMax = 50
-/**
- * In each second, the inputs of this many commands of each status are kept. Copying all inputs would slow a busy owner,
- * which forgets them within seconds anyway.
- */
+/** The limit is per status. Copying all inputs would slow a busy owner, which forgets them within seconds anyway. */
 const inputsPerSampleMax = 1_000
 /** The time of the redrive is kept for this many commands that have no new outcome yet. */
 const redrivenMax = 100_000

@@ -33,7 +33,6 @@ import {
 import { endOfTurn } from '../../std/async/coalescer.ts'
 
 const stepsMax = 4
-/** The maximum number of remembered commands that one step examines. */
 const rememberedMax = 200
 
 export interface SearchDependencies {

@@ -11,7 +11,6 @@ import { type StepDependencies, stepOfRow, stepOfWaiting, stepsOfOutcomes } from
 import { lookUpOutcomes, shortened } from './summaries.ts'
 import { endOfTurn } from '../../std/async/coalescer.ts'
 
-/** The rows of the logged steps are read in at most `readsMax` pages. */
 const pageRows = 100
 const readsMax = 25
 /** The number of logged steps without a row that are looked up among the commands. */

@@ -12,7 +12,6 @@ import { type CommandDetails, performedCharactersMax } from './recent-commands.t
 import type { HistoryRecorder } from './recorder.ts'
 import { confirmedByHome, summaryOfDeadLetter, summaryOfOutcome, summaryOfWaiting, withDetails, withoutDuplicates } from './summaries.ts'
 
-/** The maximum length of each of a story's two lists of follow-ups. */
 const followUpsMax = 100
 
 export interface StoryDependencies {

@@ -7,7 +7,7 @@ import { rounded } from '../../std/text/format.ts'
 import type { RecentCommand, RecentCommands } from './recent-commands.ts'
 import { endOfTurn } from '../../std/async/coalescer.ts'
 
-/** The number of ids that are looked up at once. In a SQLite file, each id may need its own row to be parsed. */
+/** Few ids are looked up at once, because in a SQLite file each id may need its own row to be parsed. */
 const lookupsMax = 25
 
 const messageCharactersMax = 500
@@ -37,7 +37,6 @@ export function withDetails(summaries: readonly CommandSummary[], recent: Recent
   })
 }
 
-/** Returns the summaries of the ids that have an outcome. */
 export async function lookUpOutcomes(home: Home, ids: readonly string[]): Promise<CommandSummary[]> {
   const found: CommandSummary[] = []
   for (let start = 0; start < ids.length; start += lookupsMax) {
@@ -58,7 +57,7 @@ export async function confirmedByHome(home: Home, commands: readonly RecentComma
   })
 }
 
-/** Keeps the last summary for each position. A command can move between two reads, for example from the waiting commands to the outcomes. */
+/** Keeps the last summary for each position, because a command can move between two reads. */
 export const withoutDuplicates = (summaries: readonly CommandSummary[]): CommandSummary[] => [
   ...new Map(summaries.map((summary) => [summary.position, summary])).values(),
 ]

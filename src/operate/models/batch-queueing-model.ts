@@ -20,14 +20,13 @@
  * formulas do not apply.
  */
 
-/** The duration of a batch in milliseconds, modelled as a fixed part plus a part per command. */
 export interface BatchTime {
   readonly fixedMs: number
   readonly commandMs: number
 }
 
 export interface Workload {
-  /** The number of commands that arrive per second, summed over all owners. */
+  /** Summed over all owners. */
   readonly arrivalPerSecond: number
   readonly owners: number
   readonly batchCommandsMax: number
@@ -48,7 +47,7 @@ export interface QueuePrediction {
   readonly totalMs: number
   /** The average number of commands that are waiting or being applied. */
   readonly inSystem: number
-  /** The number of commands by which the queue grows per second, or 0 if the queue is stable. */
+  /** 0 if the queue is stable. */
   readonly growthPerSecond: number
 }
 
@@ -114,17 +113,13 @@ export function kneeRatePerSecond(workload: Omit<Workload, 'arrivalPerSecond'>):
   return best.arrivalPerSecond
 }
 
-/** The totals of the batches that were observed in one sampling interval. */
 export interface BatchSample {
   readonly batches: number
   readonly commands: number
   readonly ms: number
 }
 
-/**
- * The minimum number of samples, and the minimum ratio of the largest to the smallest batch size. Below these limits,
- * the fixed time of a batch cannot be separated from the time per command.
- */
+/** With fewer samples, or a smaller ratio of the largest to the smallest batch, the two parts of the time cannot be separated. */
 const samplesMin = 4
 const spreadMin = 1.5
 /** The minimum share of the variance in batch duration that the batch size must explain (R²). */

@@ -13,14 +13,14 @@ export interface Spread {
   readonly deviation: number
 }
 
-/** Returns the expected load per node when pieces of work with the given sizes are assigned to the nodes at random. */
+/** The expected load per node for pieces of the given sizes. */
 export function spreadOf(sizes: readonly number[], nodes: number): Spread {
   const sum = sizes.reduce((total, size) => total + size, 0)
   const squares = sizes.reduce((total, size) => total + size ** 2, 0)
   return { mean: sum / nodes, deviation: Math.sqrt(squares * (nodes - 1)) / nodes }
 }
 
-/** Returns the expected load per node when the requests are split into `pieces` equal parts, and each part is assigned to a random node. */
+/** The expected load per node for pieces of equal size. */
 export function evenSpread(requests: number, pieces: number, nodes: number): Spread {
   return { mean: requests / nodes, deviation: pieces === 0 ? 0 : (requests * Math.sqrt((nodes - 1) / pieces)) / nodes }
 }

@@ -9,40 +9,27 @@
 export const homeKinds = ['sqlite', 'postgres'] as const
 export type HomeKind = (typeof homeKinds)[number]
 
-/**
- * The costs of one outcome with a small result, measured with `npm run bench -- day`. The rate of reading ids was
- * measured from disk, not from a cache.
- */
+/** For a small result, measured with `npm run bench -- day`. The rate of reading ids was measured from disk, not from a cache. */
 export const outcomeCosts = {
   sqlite: { diskBytes: 330, retentionFactor: 1, idsReadPerSecond: 9e6 },
   postgres: { diskBytes: 380, retentionFactor: 1.25, idsReadPerSecond: 5e6, walBytes: 700, indexBytes: 41 },
 } as const
 
-/** The estimated storage costs per outcome (`outcomeCosts`) already include a result of up to this many bytes of JSON. */
+/** `outcomeCosts` already includes a result of up to this many bytes of JSON. */
 export const smallResultBytes = 40
-/** The memory that the owner needs per stored command id: during normal operation, and briefly while it reads the ids at startup. */
+/** The owner's memory per stored id: in normal operation, and briefly while it reads the ids at startup. */
 export const idBytes = 6
 export const idBytesAtStart = 10
-/**
- * The memory of all processes of a node that has no stored outcomes. A node uses 270 MiB at 1,000 commands per second,
- * and more at its maximum rate.
- */
+/** All processes of a node without outcomes. A node uses 270 MiB at 1,000 commands per second, and more at its maximum rate. */
 const emptyNodeBytes = 384 * 1024 ** 2
 
 /** The number of commands per second that the default options can sustain around the clock. */
 export const defaultPerSecond = 1_000
-/** The owner logs a warning when the stored outcomes reach this share of `outcomesMax`. */
 export const outcomesWarnShare = 0.8
-/**
- * The recommended limit on stored outcomes (`outcomesMax`) is this factor times the number of outcomes that home is
- * expected to store at the given command rate.
- */
+/** The recommended `outcomesMax` is this multiple of the expected number of outcomes. */
 const outcomesMaxFactor = 1.5
 
-/**
- * PostgreSQL retains the WAL of about two checkpoint intervals. By default, it runs a checkpoint every five minutes and
- * allows 1 GiB of WAL.
- */
+/** PostgreSQL retains the WAL of about two checkpoint intervals. Its defaults are five minutes, and 1 GiB of WAL. */
 const walRetentionSeconds = 2 * 300
 const walStepBytes = 1024 ** 3
 
@@ -58,35 +45,26 @@ export interface Capacity {
   /** The maximum number of outcomes that are stored at the same time. */
   readonly outcomes: number
   readonly diskBytes: number
-  /** The memory that the owner's node needs: during normal operation, and at its peak while it reads the command ids at startup. */
+  /** The memory of the owner's node: in normal operation, and while it reads the ids at startup. */
   readonly memoryBytes: number
   readonly startMemoryBytes: number
-  /**
-   * The time to read the stored command ids at startup. On SQLite, startup waits until the ids are read. On PostgreSQL,
-   * commands are applied in the meantime.
-   */
+  /** The time to read the ids. On SQLite, startup waits for it. On PostgreSQL, commands are applied in the meantime. */
   readonly startMs: number
-  /** The requirements for a PostgreSQL server. Null for a SQLite file, whose WAL does not grow with the command rate. */
+  /** Null for a SQLite file, whose WAL does not grow with the command rate. */
   readonly server: {
     readonly walBytesPerSecond: number
     readonly walBytesPerDay: number
     /** A value for `max_wal_size` that is large enough not to force an early checkpoint. */
     readonly maxWalBytes: number
-    /**
-     * The size of the segment of the outcome index that is currently being written. The server should have enough
-     * memory to cache this segment.
-     */
+    /** The size of the newest segment of the outcome index. The server should have enough memory to cache it. */
     readonly cacheBytes: number
   } | null
 }
 
-/**
- * In PostgreSQL, outcomes are indexed in groups of consecutive outcomes, called segments. Returns the maximum number of
- * outcomes in the newest segment (see `home/postgres/table-rotation.ts`).
- */
+/** The most outcomes in the newest segment of PostgreSQL's index (see `home/postgres/table-rotation.ts`). */
 const segmentOutcomesOf = (outcomes: number): number => Math.min(outcomes, Math.max(2 ** 20, Math.ceil(outcomes / 32)))
 
-/** Returns the longest time for which an outcome stays stored, in milliseconds. */
+/** Returns the longest time for which an outcome stays stored. */
 export const effectiveRetentionMs = (home: HomeKind, retentionMs: number): number => retentionMs * outcomeCosts[home].retentionFactor
 
 export function capacityFor({ home, perSecond, retentionMs, resultBytes = 0 }: WriteLoad): Capacity {
@@ -109,10 +87,9 @@ export function capacityFor({ home, perSecond, retentionMs, resultBytes = 0 }: W
   }
 }
 
-/** Returns the number of stored command ids that a node with this much memory can load at startup. */
 export const idsThatFit = (memoryBytes: number): number => Math.max(0, memoryBytes - emptyNodeBytes) / idBytesAtStart
 
-/** Returns a value for `outcomesMax` that leaves headroom above the given number of outcomes, rounded up to two significant digits. */
+/** Leaves headroom above the given number, and rounds up to two significant digits. */
 export function outcomesMaxFor(outcomes: number): number {
   const wanted = Math.ceil(outcomes * outcomesMaxFactor)
   const step = 10 ** Math.max(0, Math.floor(Math.log10(wanted)) - 1)

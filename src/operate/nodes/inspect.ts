@@ -18,8 +18,8 @@ export const inspectNodes = (operations: Pick<Required<Operations>, 'nodes' | 'p
 })
 
 /**
- * Describes a node's role. The node's `lag` is deliberately not shown, because a standby has no copy of the data that
- * could fall behind. A standby has only cached query results, and checks that they are current before it serves them.
+ * The node's `lag` is deliberately not shown, because a standby has no copy of the data that could fall behind. It has
+ * only cached query results, and checks them before it serves them.
  */
 export function roleOf({ owner, epoch, partitions }: Pick<NodeStatus, 'owner' | 'epoch' | 'partitions'>): string {
   if (!owner) return 'standby'

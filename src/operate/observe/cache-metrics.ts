@@ -6,10 +6,7 @@ import { Gauge, type Registry } from 'prom-client'
 import { listen } from '../../std/diagnostics.ts'
 import { Counters, Histograms } from './counters-and-histograms.ts'
 
-/**
- * The cache statistics that are exported as metrics. The last six fields are gauges, and the other fields are counters
- * that only increase.
- */
+/** The last six fields are gauges, and the other fields are counters. */
 export interface CacheStats {
   readonly hits: number
   readonly misses: number
@@ -35,7 +32,7 @@ export interface CacheStats {
 }
 
 export interface CacheMetrics {
-  /** Copies the cache's statistics into the metrics. If `stats` is undefined, the cache's gauges are omitted from the scrape. */
+  /** Without `stats`, the cache's gauges are omitted from the scrape. */
   update(stats: CacheStats | undefined, isTotal?: boolean): void
   close(): void
 }

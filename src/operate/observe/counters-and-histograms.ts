@@ -19,7 +19,7 @@ interface Sample {
   readonly value: number
 }
 
-/** A node in a trie of label values. It contains all series that start with the same label values, indexed by the next label value. */
+/** A node in a trie of label values, with all series that start with the same values. */
 interface LabelNode<Series> {
   series: Series | null
   readonly next: Map<string, LabelNode<Series>>
@@ -65,7 +65,7 @@ abstract class MetricFamily<Series> {
     return series
   }
 
-  /** Returns the metric's current samples. The prom-client registry calls this method on each scrape. */
+  /** The prom-client registry calls this method on each scrape. */
   async get(): Promise<{ name: string; help: string; type: string; aggregator: string; values: Sample[] }> {
     const values = this.#all.flatMap(({ labels, series }) => this.samples(labels, series))
     return { name: this.name, help: this.help, type: this.type, aggregator: 'sum', values }

@@ -5,9 +5,9 @@
 import { Gauge, type Registry, type RegistryContentType } from 'prom-client'
 import { commitAgeGauge, hasOwnerGauge } from './health-metrics.ts'
 
-/** If the owner's last heartbeat is younger than this, the owner is running and is only too busy to respond. In milliseconds. */
+/** An owner with a younger heartbeat is running, and is only too busy to respond. */
 const heartbeatAgeMsMax = 2_000
-/** Failures that are further apart than this belong to separate periods of failure, in milliseconds. */
+/** Failures that are further apart than this belong to separate periods of failure. */
 const gapMsMax = 15_000
 
 /**
@@ -35,8 +35,8 @@ export function createFailureTimer(registry: Registry, now: () => number = () =>
 }
 
 /**
- * Registers the connection gauges. With several edges, the edge with the fewest free connections is reported, because
- * each edge enforces its own limit. A server without `maxConnections` gets no such gauges.
+ * With several edges, the edge with the fewest free connections is reported, because each edge enforces its own limit.
+ * A server without `maxConnections` gets no such gauges.
  */
 export function addConnectionGauges(
   registry: Registry,
@@ -57,10 +57,7 @@ export function addConnectionGauges(
   })
 }
 
-/**
- * Registers the gauges that an edge reports while the owner does not respond. `heartbeat` is the owner's last batch
- * heartbeat, or null if there is none.
- */
+/** `heartbeat` is the owner's last batch heartbeat, or null if there is none. */
 export function addUnresponsiveOwnerGauges(
   registry: Registry<RegistryContentType>,
   heartbeat: { readonly ageMs: number; readonly waitsForDisk: boolean } | null,

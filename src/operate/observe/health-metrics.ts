@@ -11,10 +11,7 @@ import type { PartitionView } from '../../link/partition-contract.ts'
 import { listen } from '../../std/diagnostics.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 
-/**
- * A disk counts as slow only if the last `recentCommits` commits were all slow. The measurement expires `recentMs`
- * milliseconds after the last commit.
- */
+/** A disk is slow only if this many commits in a row were slow. The measurement expires `recentMs` after the last commit. */
 const recentCommits = 3
 const recentMs = 12_000
 /** The maximum length of a label value that comes from a caller or a database, in UTF-16 code units. */
@@ -22,10 +19,7 @@ const labelUnitsMax = 100
 
 const label = (text: string): string => escapeForDisplay(text.slice(0, labelUnitsMax))
 
-/**
- * The gauges for whether the node has an owner, and for the age of the current commit. The edge reports them itself
- * while the owner does not respond.
- */
+/** The edge reports these two gauges itself while the owner does not respond. */
 export const hasOwnerGauge = { name: 'headrace_has_owner', help: '1 while this node applies the commands, or reaches the node that does.' }
 export const commitAgeGauge = {
   name: 'headrace_commit_age_seconds',
@@ -38,8 +32,8 @@ type Series = readonly [value: number, labels?: Readonly<Record<string, string>>
 export const partitionLabel = 'app_partition'
 
 /**
- * Registers the health gauges. Pass null to `update` while the app is not running, to omit all of these gauges from the
- * scrape. `eventRegistry` gets the one gauge that is computed from the events of this process.
+ * Pass null to `update` while the app is not running, to omit all of these gauges from the scrape. `eventRegistry` gets
+ * the one gauge that is computed from the events of this process.
  */
 export function createHealthGauges(
   registry: Registry,

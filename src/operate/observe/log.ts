@@ -36,33 +36,20 @@ export interface LogOptions {
   readonly now?: () => number
 }
 
-/**
- * The maximum number of per-command log lines per window, for outcomes and refusals together. More lines would slow
- * down the commands, and would be too many to read.
- */
+/** Per window, for outcomes and refusals together. More lines would slow down the commands, and would be too many to read. */
 const commandLinesMax = 1_000
 
-/**
- * Each command gets at most one line about a failed call of `perform` in this many milliseconds. An outside service can
- * be down for hours, and every call fails during that time.
- */
+/** Each command gets one line about a failed `perform` in this time, because an outside service can be down for hours. */
 const performWindowMs = 10_000
 
-/** Returns true if the logger's level is detailed enough for one line per command. */
 export function logsEachCommand({ level }: Logger): boolean {
   return level === 'debug' || level === 'trace'
 }
 
-/**
- * Logs the app's notices, dead letters, retries, failed calls of `perform` and recoveries, and the parked sagas of this process. Returns a
- * function that stops the logging.
- */
+/** Logs the app's events, and the parked sagas of this process. Returns a function that stops the logging. */
 export function logEvents(app: string, logger: Logger, options: LogOptions = {}): () => void {
   const { linesMax = 20, windowMs = 1_000, now = () => performance.now() } = options
-  /**
-   * Creates a rate limiter for one kind of log line. The returned function returns null if the line must be omitted.
-   * Otherwise it returns the log field that counts the previously omitted lines.
-   */
+  /** The returned function returns null if a line must be omitted, and otherwise the field that counts the omitted lines. */
   const createLineBudget = (max: number, perMs = windowMs): (() => OmittedCount | null) => {
     let windowStart = now()
     let lines = 0
@@ -140,10 +127,7 @@ function logFailedCalls(app: string, logger: Logger, createBudget: () => () => O
   })
 }
 
-/**
- * Logs one line for each command. The message is a single word that says what happened to the command. Values that come
- * from callers appear only in the log fields.
- */
+/** The message is a single word that says what happened. Values that come from callers appear only in the log fields. */
 function logCommands(app: string, logger: Logger, takeLine: () => OmittedCount | null): (() => void)[] {
   const write = (message: string, command: string, tenant: string, fields: () => object): void => {
     const leftOut = takeLine()

@@ -32,14 +32,13 @@ export interface Metrics {
   /** The app's registry. Users can register their own metrics in it, next to Headrace's metrics. */
   readonly registry: Registry
   /**
-   * Returns the current metrics as a JSON list that can be merged with the lists of other processes. Queue depths are
-   * polled concurrently with the wait for `status` and `health`.
+   * Returns a JSON list that can be merged with those of other processes. Queue depths are polled during the wait for
+   * the status.
    */
   collectJson(
     status: OwnerStatus | Promise<OwnerStatus>,
     health?: HealthMetrics | Promise<HealthMetrics | undefined> | undefined,
   ): Promise<string>
-  /** Unsubscribes from all diagnostic events. */
   close(): void
 }
 
@@ -98,8 +97,7 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
   // Each partition also has the built-in command of `app/cancel-command.ts`.
   const commands = new Set([...source.commands.keys(), 'headrace:cancel'])
   const queries = new Set(source.queries.keys())
-  // A command or query name that the app does not define is arbitrary input from a caller, so it must not create a new time
-  // series in the metrics.
+  // A name that the app does not define is arbitrary input from a caller, so it must not create a new series.
   const command = (name: string): string => (commands.has(name) ? name : 'unknown')
   const query = (name: string): string => (queries.has(name) ? name : 'unknown')
   const on = <Name extends AppEventName>(name: Name, listener: (event: DiagnosticEvents[Name]) => void): (() => void) =>
@@ -253,7 +251,7 @@ function listenToEvents(registry: Registry, source: MetricsSource): (() => void)
   ]
 }
 
-/** Collects the lock metrics. Locks belong to the process, not to an app. */
+/** Locks belong to the process, not to an app. */
 function listenToLocks(registry: Registry): () => void {
   const events = new Counters(registry, 'headrace_lock_events_total', 'Lock events: waiting, granted, refused, released, lost.', [
     'engine',

@@ -16,10 +16,7 @@ export function addProcessMetrics(registry: Registry, { samplesLag = true } = {}
       registry.registerMetric(processRegistry.getSingleMetric(name) as Metric)
 }
 
-/**
- * Creates a function that collects the metrics of the reader or authenticator process. The function returns a JSON list
- * that can be merged with the lists of other processes.
- */
+/** The collector returns a JSON list that can be merged with the lists of other processes. */
 export function createMetricsCollector(role: 'reader' | 'authenticator'): () => Promise<string> {
   const registry = new Registry()
   addProcessMetrics(registry)

@@ -11,13 +11,9 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import { type GroupCounts, type PartitionCounts, partitionName } from '../../components/queue/contract.ts'
 import { Counters, Histograms, seriesMax } from './counters-and-histograms.ts'
 
-/**
- * The maximum time that a scrape waits for an engine's queue depths, in milliseconds. This is half of the time that an
- * edge waits for all metrics (`statusTimeoutMs`).
- */
+/** Half of the time that an edge waits for all metrics (`statusTimeoutMs`). */
 const pollTimeoutMsDefault = 500
 
-/** The measurements of a queue, such as its depth and its number of dead letters, that are reported under one set of metric labels. */
 type Depths = Pick<PartitionCounts, 'depth' | 'delayed' | 'dead' | 'oldestPublishedAt'>
 
 interface PartitionSeries extends Depths {
@@ -38,8 +34,8 @@ interface DepthSnapshot {
 
 export interface QueueMetrics {
   /**
-   * Starts polling the queue depths immediately, and runs `scrape` concurrently. The scrape uses the result of this
-   * poll, even if it waits for something else first.
+   * Starts the poll at once, and runs `scrape` concurrently. The scrape uses this poll, even if it waits for something
+   * else first.
    */
   readonly withDepths: <T>(scrape: () => Promise<T>) => Promise<T>
   readonly closers: readonly (() => void)[]
@@ -122,10 +118,10 @@ function listenToConsumers(registry: Registry, durations: readonly number[]): ()
   })
 }
 
-/** Registers the gauges for queue depths. A single poll provides the values of all of these gauges. */
+/** A single poll provides the values of all of these gauges. */
 function addDepthGauges(registry: Registry, poll: () => Promise<DepthSnapshot>): QueueMetrics['withDepths'] {
   let polling: Promise<DepthSnapshot> | null = null
-  /** Each metrics scrape polls the queue depths in advance. This is the poll of the newest scrape, while that scrape is in progress. */
+  /** The poll of the newest scrape, while that scrape is in progress. */
   let prefetched: Promise<DepthSnapshot> | null = null
   const pollOnce = (): Promise<DepthSnapshot> => {
     polling ??= poll().finally(() => {
@@ -200,12 +196,9 @@ async function pollQueues(timeoutMs: number, onFailure: (engine: string) => void
   return seriesOf(found)
 }
 
-/**
- * Converts queue counts to time series. If there are more than `seriesMax` partitions in total, each group is
- * aggregated into one series. Groups beyond the first `seriesMax` are omitted.
- */
+/** Above `seriesMax` partitions in total, each group becomes one series. Groups beyond the first `seriesMax` are omitted. */
 function seriesOf(found: readonly (readonly [string, GroupCounts])[]): DepthSnapshot {
-  // Remove duplicates. Two queues in one process may share an engine and a topic, and then report the same counts.
+  // Two queues in one process may share an engine and a topic, and then report the same counts.
   const unique = new Map(found.map(([engine, counts]) => [[engine, counts.topic, counts.group].join(' '), [engine, counts] as const]))
   const groups = [...unique.values()].slice(0, seriesMax)
   const isAggregated = groups.reduce((sum, [, { partitions }]) => sum + partitions.length, 0) > seriesMax

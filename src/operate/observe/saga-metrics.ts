@@ -9,7 +9,7 @@ import { Gauge, type Registry } from 'prom-client'
 import { type DiagnosticEvents, listen } from '../../std/diagnostics.ts'
 import { Counters, Histograms } from './counters-and-histograms.ts'
 
-/** The histogram buckets for the duration of a run, in seconds. A run can take from milliseconds to several hours. */
+/** In seconds. A run can take from milliseconds to several hours. */
 const runDurations = [0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 900, 3_600, 14_400]
 
 export function listenToSagas(registry: Registry, durations: readonly number[]): (() => void)[] {
@@ -70,10 +70,7 @@ export function listenToSagas(registry: Registry, durations: readonly number[]):
   const parked = gauge('headrace_saga_parked', 'Runs in the saga log that are parked and wait for an operator.')
   const oldestRunning = gauge('headrace_saga_oldest_running_age_seconds', 'Time since the oldest run in progress was started.')
   const oldestParked = gauge('headrace_saga_oldest_parked_age_seconds', 'How long ago the oldest of the parked runs was started.')
-  /**
-   * The latest run counts of each deployment. The orchestrators of one deployment share a saga log, so their counts
-   * replace each other instead of being added.
-   */
+  /** By deployment. Its orchestrators share a saga log, so their counts replace each other instead of being added. */
   const censuses = new Map<string, DiagnosticEvents['headrace:saga-census']['runs']>()
 
   return [

@@ -3,7 +3,7 @@ import { Gauge, type Registry } from 'prom-client'
 import { Histograms } from './counters-and-histograms.ts'
 
 const lagBounds = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30]
-/** The longest lag is that of the current period and the previous period. In milliseconds. */
+/** The longest lag is that of the current period and the previous period. */
 const periodMs = 10_000
 
 interface Group {

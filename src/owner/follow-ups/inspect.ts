@@ -27,7 +27,7 @@ import { endOfTurn } from '../../std/async/coalescer.ts'
 export const listLimitMax = 10_000
 const dayMs = 86_400_000
 const scheduleTimesMax = 288
-/** The times of a schedule are computed in slices of this many milliseconds, because time zones make them slow to compute. */
+/** The times of a schedule are computed in slices of this length, because time zones make them slow to compute. */
 const sliceMs = 1
 /** The search for a command's follow-ups reads at most this many pages of this many rows. */
 const sentPagesMax = 10

@@ -10,7 +10,7 @@ import type { Limits } from '../../app/options.ts'
 import { SustainedFailure } from '../../std/async/health-probe.ts'
 import type { AdmissionControl } from '../admission/admission-control.ts'
 
-/** The backlog counts as full if it has no capacity for an input of this many bytes, because it rarely reaches waitingBytesMax exactly. */
+/** The backlog is full if an input of this size does not fit, because it rarely reaches `waitingBytesMax` exactly. */
 const smallInputBytes = 512
 
 export class ExhaustedLimits {
@@ -19,27 +19,25 @@ export class ExhaustedLimits {
   readonly #commands: readonly string[]
   readonly #backlogFailure = new SustainedFailure()
 
-  /** `commands` are the names of all commands of the app. */
   constructor(limits: Limits, admission: AdmissionControl, commands: readonly string[]) {
     this.#limits = limits
     this.#admission = admission
     this.#commands = commands
   }
 
-  /** The reason why every new command is refused. Null if some commands are still accepted. */
+  /** Null if some commands are still accepted. */
   get reason(): string | null {
     const limit = this.#exhaustedStorageLimit ?? (this.#backlogFailure.reason === null ? null : this.#exhaustedBacklogLimit)
     return limit === null ? null : `New commands are refused, because ${limit} is reached. Run headrace doctor --url for the remedy.`
   }
 
-  /** Checks the backlog limits. Call this regularly, and whenever a batch has freed capacity. */
+  /** Call this regularly, and whenever a batch has freed capacity. */
   poll(): void {
     const limit = this.#exhaustedBacklogLimit
     if (limit === null) this.#backlogFailure.reset()
     else this.#backlogFailure.record(limit)
   }
 
-  /** Records that a command was admitted, which shows that the backlog is not permanently full. */
   recordAdmission(): void {
     this.#backlogFailure.reset()
   }

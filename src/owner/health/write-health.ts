@@ -13,7 +13,7 @@
  * server's problem is reported but does not set `reason`. Otherwise a balancer would stop sending those other commands
  * too.
  *
- * The node's heartbeats, and not this file, detect whether a home on a server responds (`cluster/readiness.ts`).
+ * The node's heartbeats, and not this file, detect whether a home on a server responds (`cluster/node-readiness.ts`).
  */
 import type { AnyCommand } from '../../app/command.ts'
 import { isOutOfConnections, isTemporaryFileError, isConnectionRejected } from '../../databases/failure-contract.ts'
@@ -26,10 +26,7 @@ import { usesDatabase } from '../command.ts'
 import { ProbeBackoff } from './probe-backoff.ts'
 import { isFatal, isOutage } from '../failures/retry-policy.ts'
 
-/**
- * If a health probe fails because the database server has no connections left, the server still counts as healthy if a
- * batch was written within this many milliseconds.
- */
+/** If a probe finds no free connection, the server still counts as healthy if a batch was written within this time. */
 const writtenMsMax = 1_000
 
 type ProbedHome = Pick<Home, 'probe' | 'servers' | 'checkCapacity'>
@@ -40,9 +37,8 @@ export class WriteHealth {
   readonly #writeProbe: HealthProbe
   readonly #servers: readonly ServerHealth[]
   readonly #probeBackoff = new ProbeBackoff()
-  /** The error with which callers are currently refused. Null if callers are not refused. */
   #refusal: HeadraceError | null = null
-  /** The error that reported a full disk. It is cleared when the database servers report free space. */
+  /** Cleared when the database servers report free space. */
   #diskFullError: HeadraceError | null = null
   #needsProbeWrite = false
   #failure: HeadraceError | null = null
@@ -56,12 +52,11 @@ export class WriteHealth {
     for (const server of this.#servers) server.hasRecentWrite = () => performance.now() - this.#writtenAt <= writtenMsMax
   }
 
-  /** The error that reported a full disk. Null if no disk is known to be full. */
   get diskFullError(): HeadraceError | null {
     return this.#refusal ?? this.#diskFullError
   }
 
-  /** The error of the last write. Null if the last write succeeded. */
+  /** Null if the last write succeeded. */
   get failure(): HeadraceError | null {
     return this.#failure
   }
@@ -71,7 +66,7 @@ export class WriteHealth {
     return this.#servers.flatMap(({ name, healthProbe: { reason } }) => (reason === null ? [] : [{ name, reason }]))
   }
 
-  /** A message that explains why no command can succeed. Null if at least one command can succeed. */
+  /** Null if at least one command can succeed. */
   get reason(): string | null {
     const { diskFullError, unavailableServers: unavailable } = this
     if (diskFullError !== null) {
@@ -91,7 +86,7 @@ export class WriteHealth {
     return this.diskFullError === null ? kinds : ['full', ...kinds]
   }
 
-  /** Returns the error with which callers of this command are currently refused, or null if they are not refused. */
+  /** Returns null if callers of this command are not refused. */
   refusalOf(command: string): HeadraceError | null {
     if (this.#refusal === null) return null
     const server = this.#serverOf(this.#refusal)
@@ -134,7 +129,7 @@ export class WriteHealth {
     }
   }
 
-  /** Returns the name of the database server that an error or its cause came from. Returns null for home and for a SQLite file. */
+  /** Returns null if the error or its cause came from home or from a SQLite file. */
   #serverOf(error: unknown): string | null {
     if (!HeadraceError.is(error)) return null
     return this.#servers.find(({ name }) => name === error.details?.['database'])?.name ?? this.#serverOf(error.cause)
@@ -152,25 +147,20 @@ export class WriteHealth {
     try {
       await this.#home.checkCapacity?.()
     } catch (error) {
-      // If the server refuses the free-space query itself, treat the probe as successful. The next batch will show whether the
-      // disk is still full.
+      // A server that refuses the free-space query itself passes the probe. The next batch shows whether the disk is still full.
       if (isOutage(error)) return
     }
     if (this.#diskFullError === full && this.#probeBackoff.acceptsProbe()) this.#diskFullError = null
   }
 }
 
-/** Returns the error or its cause if it reports that the tables of a database cannot grow. Otherwise returns null. */
 function diskFullErrorOf(error: unknown): HeadraceError | null {
   if (!HeadraceError.is(error)) return null
   if (error.code !== 'disk-full') return diskFullErrorOf(error.cause)
   return isTemporaryFileError(error) ? null : error
 }
 
-/**
- * Returns the kind of storage fault that an error or its cause indicates. Returns null if the error affects only one
- * command or transaction.
- */
+/** Looks at the cause too. Returns null if the error affects only one command or transaction. */
 export function storageFaultOf(error: unknown): StorageFault | null {
   if (!HeadraceError.is(error)) return null
   if (isOutOfConnections(error)) return 'crowded'
