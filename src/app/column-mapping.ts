@@ -17,13 +17,43 @@ export interface ColumnOptions<Value = unknown> {
   readonly name?: string | undefined
   /** If true, the column holds JSON, and the conversions default to `JSON.stringify` and `JSON.parse`. */
   readonly json?: boolean | undefined
-  /** Converts a value, or an amount to add, to the form in which it is stored. */
+  /**
+   * Converts a value, or an amount to add, to the form in which it is stored.
+   *
+   * ```ts
+   * // The property is in euros, and the column is in cents.
+   * toDatabase: (euros) => Math.round(euros * 100),
+   * fromDatabase: (cents: number) => cents / 100,
+   * ```
+   */
   readonly toDatabase?: Conversion<NonNullable<Value>, SqlValue> | undefined
-  /** Converts a stored value to the value of the property. */
+  /**
+   * Converts a stored value to the value of the property.
+   *
+   * ```ts
+   * // The property is a boolean, and SQLite stores 0 or 1.
+   * fromDatabase: (stored) => stored === 1,
+   * ```
+   */
   readonly fromDatabase?: Conversion<NonNullable<SqlValue>, Value> | undefined
-  /** Returns the value for a new row that omits the property. */
+  /**
+   * Returns the value for a new row that omits the property.
+   *
+   * ```ts
+   * // A random id for each new row.
+   * default: () => crypto.randomUUID(),
+   * ```
+   */
   readonly default?: (() => Value) | undefined
-  /** Returns the value for an `update`, `add` or `upsert` that omits the property. */
+  /**
+   * Returns the value for an `update`, `add` or `upsert` that omits the property.
+   *
+   * ```ts
+   * // The time of the last change. `default` sets it for a new row.
+   * default: () => new Date().toISOString(),
+   * onUpdate: () => new Date().toISOString(),
+   * ```
+   */
   readonly onUpdate?: (() => Value) | undefined
 }
 

@@ -52,11 +52,29 @@ export interface AcceptOptions {
   readonly emit?: readonly EmittedEvent[] | undefined
   /** The cache keys of the query results to invalidate, if they cannot be computed from the input alone. */
   readonly invalidates?: readonly string[] | undefined
-  /** The commands to send, now or later, each described by `followUp`. They are sent if and only if this command commits. */
+  /**
+   * The commands to send, now or later, each described by `followUp`.
+   *
+   * ```ts
+   * return accept(null, {
+   *   send: [followUp(charge, { order: id }), followUp(expire, { order: id }, { afterMs: 600_000 })],
+   * })
+   * ```
+   *
+   * The follow-ups are sent if and only if this command commits.
+   */
   readonly send?: FollowUps | undefined
   /**
-   * The names of the follow-ups to remove. They are removed before `send` takes effect. An unused name is ignored. A plain
-   * name reaches only this command's partition. For a follow-up with another routing value, pass `{ name, routingValue }`.
+   * The names of the follow-ups to remove.
+   *
+   * ```ts
+   * // The follow-up was sent with the option `name`.
+   * tables.orders.update(id, { state: 'paid' })
+   * return accept(null, { cancel: [`expire:${id}`] })
+   * ```
+   *
+   * The follow-ups are removed before `send` takes effect. An unused name is ignored. A plain name reaches only this command's
+   * partition. For a follow-up with another routing value, pass `{ name, routingValue }`.
    */
   readonly cancel?: readonly (string | RoutedCancel)[] | undefined
 }
@@ -73,10 +91,16 @@ export interface Rejected<Code extends string> {
 export type Decision = Accepted<unknown> | Rejected<string>
 
 /**
- * Accepts the command, so that its changes take effect. `result` is stored in the outcome as JSON.
+ * Accepts the command, so that its changes take effect.
  *
- * The events in `emit` are published after the command has committed. The app must declare their topics in `events`.
- * Throws 'option-unknown' or 'option-invalid'.
+ * ```ts
+ * if (await tables.orders.get(id)) return accept() // the result is null
+ * tables.orders.insert({ id, ...input, state: 'open' })
+ * return accept({ order: id }, { emit: [{ topic: 'order.placed', message: { id } }] })
+ * ```
+ *
+ * `result` is stored in the outcome as JSON. The events in `emit` are published after the command has committed. The app
+ * must declare their topics in `events`. Throws 'option-unknown' or 'option-invalid'.
  */
 export function accept(): Accepted<null>
 export function accept<Result>(result: Result, options?: AcceptOptions): Accepted<Result>
@@ -128,8 +152,16 @@ export const isRejection = (value: unknown): value is Rejected<string> =>
   typeof value === 'object' && value !== null && Object.hasOwn(value, rejectionMark)
 
 /**
- * Rejects a command or a query because of a business rule. Of a command, only the outcome is stored. `code` is meant for
- * programs, and `detail` is a message for people. Throws 'option-invalid'.
+ * Rejects a command or a query because of a business rule.
+ *
+ * ```ts
+ * const item = await tables.stock.get(input.sku)
+ * if (item === null) return reject('sku-unknown')
+ * if (item.units < input.units) return reject('sold-out', `Only ${item.units} are left.`)
+ * ```
+ *
+ * Of a command, only the outcome is stored. `code` is meant for programs, and `detail` is a message for people. Throws
+ * 'option-invalid'.
  */
 export function reject<Code extends string>(code: Code, detail?: string): Rejected<Code>
 export function reject(code: string, detail?: string, ...extra: unknown[]): Rejected<string> {
@@ -193,7 +225,17 @@ export interface CommandOptions<
    * request is refused with 401 or 403. Default: every caller is allowed.
    */
   readonly caller?: CallerSchema | undefined
-  /** Returns the command's ordering key, 1 to 512 bytes long. Commands with the same key are applied strictly in order. */
+  /**
+   * Returns the command's ordering key, 1 to 512 bytes long.
+   *
+   * ```ts
+   * // The orders of one product are applied in order of arrival.
+   * // The second parameter has the `tenant` and the `caller`.
+   * key: ({ sku }) => sku,
+   * ```
+   *
+   * Commands with the same key are applied strictly in order.
+   */
   readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string | number
   /**
    * Selects the command's partition: 'tenant' for the caller's tenant, or the name of a top-level field of the input.
@@ -246,6 +288,12 @@ export interface CommandOptions<
   readonly timeoutMs?: number | undefined
   /**
    * Returns the cache keys that this command invalidates, in the same form as the query's `key` function returns them.
+   *
+   * ```ts
+   * // The query that counts the orders returns the same text from its `key`.
+   * invalidates: ({ sku }) => [`sold:${sku}`],
+   * ```
+   *
    * The cached results are dropped before the outcome is sent. If the keys depend on what the handler decides, use
    * `accept(result, { invalidates })`.
    */
@@ -255,17 +303,51 @@ export interface CommandOptions<
 }
 
 export interface BatchHandlers<Input, H extends Handles, State, BatchDecision extends Decision, Caller = unknown> {
-  /** Reads the state that all commands in the batch need. Called once per batch. */
+  /**
+   * Reads the state that all commands in the batch need.
+   *
+   * ```ts
+   * async load(batch, { shop }) {
+   *   const skus = batch.map(({ input }) => input.sku)
+   *   const rows = await shop.selectIn<{ sku: string; units: number }>('stock', 'sku', skus)
+   *   return new Map(rows.map(({ sku, units }) => [sku, units]))
+   * },
+   * ```
+   *
+   * Called once per batch.
+   */
   readonly load: (batch: readonly Submitted<Input, Caller>[], databases: Databases<H>) => Promise<State> | State
   /**
-   * Accepts or rejects one command. Called once per command, in order. When it accepts a command, it updates `state`
-   * for the commands that follow.
+   * Accepts or rejects one command.
+   *
+   * ```ts
+   * decide(unitsBySku, { sku, units }) {
+   *   const left = (unitsBySku.get(sku) ?? 0) - units
+   *   if (left < 0) return reject('sold-out')
+   *   unitsBySku.set(sku, left)
+   *   return accept({ left })
+   * },
+   * ```
+   *
+   * Called once per command, in order. When it accepts a command, it updates `state` for the commands that follow.
    *
    * The function must be pure: no I/O, no clock and no randomness. It must not change `state` before it rejects a
    * command.
    */
   readonly decide: (state: State, input: Input, command: Submitted<Input, Caller>) => BatchDecision
-  /** Writes all changes of the batch, as sets of rows. Called once per batch, if at least one command was accepted. */
+  /**
+   * Writes all changes of the batch, as sets of rows.
+   *
+   * ```ts
+   * async save(unitsBySku, accepted, { shop }) {
+   *   const skus = new Set(accepted.map(({ input }) => input.sku))
+   *   const rows = [...skus].map((sku) => ({ sku, units: unitsBySku.get(sku) ?? 0 }))
+   *   await shop.updateMany('stock', 'sku', rows)
+   * },
+   * ```
+   *
+   * Called once per batch, if at least one command was accepted.
+   */
   readonly save: (
     state: State,
     accepted: readonly Applied<Input, ResultOf<BatchDecision>, Caller>[],
@@ -280,7 +362,18 @@ export interface RunContext<Input, H extends Handles, Caller = unknown> extends 
 }
 
 export interface RunHandler<Input, H extends Handles, RunDecision extends Decision, Caller = unknown> {
-  /** Runs one command. The command's changes are rolled back if the function rejects the command or throws. */
+  /**
+   * Runs one command.
+   *
+   * ```ts
+   * async run({ input: { sku, units }, databases: { shop } }) {
+   *   await shop.sql`update stock set units = units + ${units} where sku = ${sku}`
+   *   return accept()
+   * },
+   * ```
+   *
+   * The command's changes are rolled back if the function rejects the command or throws.
+   */
   readonly run: (context: RunContext<Input, H, Caller>) => Promise<RunDecision> | RunDecision
 }
 
@@ -363,9 +456,33 @@ type PerformedContext<Performed> =
     : unknown
 
 /**
- * Defines a command, either with `run` or with `load`, `decide` and `save`.
+ * Defines a command, which is one kind of write.
  *
- * Throws 'app-invalid' if the definition is incomplete.
+ * ```ts
+ * const buy = command('order.buy', {
+ *   input: z.object({ sku: z.string(), units: z.int().positive() }),
+ *   key: ({ sku }) => sku, // commands with the same key are applied in order
+ *   tables: { stock },
+ *   async run({ input: { sku, units }, tables: { stock } }) {
+ *     const item = await stock.get(sku)
+ *     if (item === null || item.units < units) return reject('sold-out')
+ *     stock.add(sku, { units: -units })
+ *     return accept({ left: item.units - units })
+ *   },
+ * })
+ * ```
+ *
+ * Don't write the type parameters. They are all inferred: the input from its schema, and the result and the rejection
+ * codes from what the handler returns.
+ *
+ * A command has `input`, `key`, and one of these forms:
+ *
+ * - `run` with `tables`, which is the usual form. Headrace batches the reads and writes.
+ * - `run` with `databases`, for any SQL or an ORM. These commands run one at a time in the whole app.
+ * - `load`, `decide` and `save` with `databases`, to batch SQL by hand.
+ *
+ * The name has up to 64 lower-case letters and digits, with dots, dashes or underscores between them. Throws
+ * 'app-invalid' if the definition is incomplete, and 'option-unknown' or 'option-invalid' for a bad option.
  */
 export function command<
   const Name extends string,
@@ -385,20 +502,38 @@ export function command<
   definition: CommandOptions<Schema, H, CallerSchema, Code, T> & {
     readonly internal?: Internal | undefined
     /**
-     * Calls an outside service before `run`, outside of any batch. The call may be repeated, always with the same `id`.
-     * Write `perform` above `run`, so that TypeScript can infer the type of `performed`.
+     * Calls an outside service before `run`, outside of any batch.
+     *
+     * ```ts
+     * async perform({ id, input, signal }) {
+     *   const headers = { 'idempotency-key': id }
+     *   const body = JSON.stringify(input)
+     *   const response = await fetch(paymentsUrl, { method: 'POST', headers, body, signal })
+     *   if (response.status === 402) return { paid: false }
+     *   if (!response.ok) throw new Error(await response.text()) // the call is retried
+     *   return { paid: true }
+     * },
+     * run({ input, performed, tables: { orders } }) {
+     *   orders.update(input.order, { state: performed.paid ? 'paid' : 'unpaid' })
+     *   return accept()
+     * },
+     * ```
+     *
+     * The call may be repeated, always with the same `id`. Write `perform` above `run`, so that TypeScript can infer
+     * the type of `performed`.
      */
     readonly perform?: Perform<StandardSchemaV1.InferOutput<Schema>, Performed, StandardSchemaV1.InferOutput<CallerSchema>> | undefined
     /**
      * Runs once in place of `run` when `perform` has used its attempts or has given up, and follows the rules of `run`.
-     * The service may have done the work nevertheless. Without this handler, the command becomes a dead letter.
      *
      * ```ts
-     * onPerformFailed({ input, error, tables }) {
-     *   tables.orders.update(input.order, { state: 'unpaid', reason: error.message })
-     *   return accept()
-     * }
+     * onPerformFailed({ input, error, tables: { orders } }) {
+     *   orders.update(input.order, { state: 'unpaid' })
+     *   return accept({ reason: error.message })
+     * },
      * ```
+     *
+     * The service may have done the work nevertheless. Without this handler, the command becomes a dead letter.
      */
     readonly onPerformFailed?:
       | ((
@@ -412,7 +547,22 @@ export function command<
           readonly run?: undefined
         })
       | {
-          /** Runs one command. Its writes take effect only if it returns `accept()`. */
+          /**
+           * Runs one command.
+           *
+           * ```ts
+           * async run({ id, input, tables: { stock, orders } }) {
+           *   const item = await stock.get(input.sku)
+           *   if (item === null || item.units < input.units) return reject('sold-out')
+           *   stock.add(input.sku, { units: -input.units })
+           *   orders.insert({ id, ...input, state: 'open' })
+           *   return accept({ order: id })
+           * },
+           * ```
+           *
+           * Its writes take effect only if it returns `accept()`. The function may be called several times, so it must
+           * have no effect outside its tables and databases. To call a service, send a follow-up that has `perform`.
+           */
           readonly run: (
             context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<CallerSchema>> &
               PerformedContext<Performed>,

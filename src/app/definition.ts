@@ -42,7 +42,21 @@ export interface AppDefinition<
   readonly name: string
   readonly commands: Commands
   readonly queries?: Queries | undefined
-  /** Authenticates callers. Without this option, the app treats all callers as the same caller. */
+  /**
+   * Authenticates callers.
+   *
+   * ```ts
+   * identify: {
+   *   headers: ['authorization'],
+   *   async check({ headers }) {
+   *     const user = await findUser(headers['authorization'])
+   *     return user === null ? null : { tenant: user.id, caller: { id: user.id } }
+   *   },
+   * },
+   * ```
+   *
+   * Without this option, the app treats all callers as the same caller.
+   */
   readonly identify?: IdentifyOptions | undefined
   /** Rate limits per tenant and per key. All commands of the app count toward the same limits. */
   readonly rates?: Rates | undefined

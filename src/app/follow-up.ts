@@ -53,8 +53,15 @@ export interface RoutedCancel {
 export type FollowUps = readonly FollowUp[] | CallableFunction
 
 /**
- * Describes a command to send with `accept(result, { send: [followUp(command, input)] })`. The follow-up gets the
- * tenant and the caller of the sending command. Throws 'option-unknown' or 'option-invalid'.
+ * Describes a command that `accept` sends, now or later.
+ *
+ * ```ts
+ * tables.orders.insert({ id, ...input, state: 'open' })
+ * const timer = followUp(expire, { order: id }, { afterMs: 600_000, name: `expire:${id}` })
+ * return accept(null, { send: [timer] })
+ * ```
+ *
+ * The follow-up gets the tenant and the caller of the sending command. Throws 'option-unknown' or 'option-invalid'.
  */
 export function followUp<Input>(command: SentCommand<Input>, input: NoInfer<Input>, options?: FollowUpOptions): FollowUp
 export function followUp(command: SentCommand<unknown>, input: unknown, options: FollowUpOptions = {}, ...extra: unknown[]): FollowUp {

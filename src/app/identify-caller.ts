@@ -46,6 +46,15 @@ export interface IdentifyOptions {
   /**
    * Authenticates a request, and returns its `tenant` and `caller`.
    *
+   * ```ts
+   * async check({ headers }) {
+   *   const user = await findUser(headers['authorization'])
+   *   if (user === null) return null
+   *   if (user.isBlocked) return reject('account-blocked')
+   *   return { tenant: user.id, caller: { id: user.id } }
+   * },
+   * ```
+   *
    * - `tenant` is the id of the user, or of an account that several users share. It has 1 to 128 visible ASCII
    *   characters and no slash.
    * - `caller` is plain data for the handlers, up to 4 KiB as JSON.

@@ -15,22 +15,21 @@ export interface NextCronTimeOptions {
 const afterMax = Date.UTC(9900, 0)
 
 /**
- * Returns the first time after `after` that matches a cron expression, in milliseconds since 1970. A command that sends
- * itself at that time, under a name, is one user's own schedule:
+ * Returns the first time after `after` that matches a cron expression, in milliseconds since 1970.
  *
  * ```ts
- * run({ input, dueAt, acceptedAt }) {
- *   const at = nextCronTime(input.cron, { after: Math.max(dueAt ?? 0, acceptedAt), timezone: input.timezone })
- *   return accept(null, { send: () => [followUp(digest, input, { at, name: `digest ${input.user}` })] })
- * }
+ * // In `run`: a command that sends itself, under a name, is one user's own schedule.
+ * const after = Math.max(dueAt ?? 0, acceptedAt)
+ * const at = nextCronTime('0 9 * * MON', { after, timezone: 'Europe/Berlin' })
+ * return accept(null, { send: () => [followUp(digest, { buyer }, { at, name: `digest:${buyer}` })] })
  * ```
  *
  * With `after: dueAt`, the command would also catch up on each time that passed while the app was down.
  *
  * The function reads no clock, and follows the rules of schedules, also for daylight saving time. It throws
- * 'option-invalid' for an expression or a time zone that a schedule refuses, and for an expression with a year, which has
- * a last time. An expression that passes once therefore always has a next time. To refuse a user's mistake, call the
- * function in the input schema, and pass on the error's message.
+ * 'option-invalid' for an expression or a time zone that a schedule refuses, and for an expression with a year, which
+ * has a last time. An expression that passes once therefore always has a next time. To refuse a user's mistake, call
+ * the function in the input schema, and pass on the error's message.
  */
 export function nextCronTime(cron: string, options: NextCronTimeOptions): number {
   checkOptions('nextCronTime()', options, ['after', 'timezone'])

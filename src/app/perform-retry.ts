@@ -20,12 +20,16 @@ export interface RetryLaterOptions {
 const mark = Symbol.for('headrace.next-attempt')
 
 /**
- * Returns an error with which `perform` sets the time of its next attempt. The call counts as a failed attempt. The
- * delay may exceed `retryMaxMs`, and is limited to 30 days. `reason` is a message or an error.
+ * Returns an error with which `perform` sets the time of its next attempt.
  *
  * ```ts
- * if (response.status === 429) throw retryLater('Too many requests', { retryAfter: response.headers.get('retry-after') })
+ * const response = await fetch(paymentsUrl, { method: 'POST', signal })
+ * if (response.status === 429)
+ *   throw retryLater('Too many requests', { retryAfter: response.headers.get('retry-after') })
  * ```
+ *
+ * The call counts as a failed attempt. The delay may exceed `retryMaxMs`, and is limited to 30 days. `reason` is a
+ * message or an error.
  */
 export function retryLater(reason: unknown, options: RetryLaterOptions): Error
 export function retryLater(reason: unknown, options: RetryLaterOptions, ...extra: unknown[]): Error {
@@ -40,12 +44,15 @@ export function retryLater(reason: unknown, options: RetryLaterOptions, ...extra
 }
 
 /**
- * Returns an error with which `perform` ends its attempts. The command's `onPerformFailed` then runs, or the command
- * becomes a dead letter. `reason` is a message or an error.
+ * Returns an error with which `perform` ends its attempts.
  *
  * ```ts
+ * const response = await fetch(paymentsUrl, { method: 'POST', signal })
+ * // A retry cannot help here.
  * if (response.status === 401) throw giveUp('The API key has been revoked.')
  * ```
+ *
+ * The command's `onPerformFailed` then runs, or the command becomes a dead letter. `reason` is a message or an error.
  */
 export function giveUp(reason: unknown): Error
 export function giveUp(reason: unknown, ...extra: unknown[]): Error {

@@ -45,14 +45,20 @@ export interface QueryDefinition<
    */
   readonly live?: boolean | 'public' | undefined
   /**
-   * Returns the cache key for the result of a query with SQL. Without `live` or `key`, the result is not cached, and cannot
-   * be watched.
+   * Returns the cache key for the result of a query with SQL.
+   *
+   * ```ts
+   * // The command that adds an order returns the same text from its `invalidates`.
+   * key: ({ sku }) => `sold:${sku}`,
+   * ```
+   *
+   * Without `live` or `key`, the result is not cached, and cannot be watched.
    *
    * A key has 1 to 512 bytes. Several queries may use the same key, and each has its own result. If a command lists the
    * key in `invalidates`, all of these results are dropped before the command's outcome is sent.
    *
-   * All callers of this query with the same key get the same result. If `load` depends on the caller's identity, the key
-   * must include that identity, which is the second parameter.
+   * All callers of this query with the same key get the same result. If `load` depends on the caller's identity, the
+   * key must include that identity, which is the second parameter.
    */
   readonly key?:
     | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string)
@@ -68,7 +74,16 @@ export interface QueryDefinition<
   readonly summary?: string | undefined
   /** The query's timeout, in milliseconds. Default: the app's `queryTimeoutMs`. */
   readonly timeoutMs?: number | undefined
-  /** Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`. */
+  /**
+   * Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`.
+   *
+   * ```ts
+   * async load({ sku }, { shop }) {
+   *   const [row] = await shop.sql<{ sold: number }>`select count(*) as sold from orders where sku = ${sku}`
+   *   return row?.sold ?? 0
+   * },
+   * ```
+   */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     databases: { readonly [K in keyof H]: ReadDatabase },
@@ -87,7 +102,18 @@ export interface TableQueryDefinition<
 > extends Omit<QueryDefinition<Schema, H, Result, CallerSchema>, 'load'> {
   readonly tables?: T | undefined
   readonly live?: Live | undefined
-  /** Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`. */
+  /**
+   * Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`.
+   *
+   * ```ts
+   * async load({ sku }, { stock }) {
+   *   const item = await stock.get(sku)
+   *   return item === null ? reject('sku-unknown') : { left: item.units }
+   * },
+   * ```
+   *
+   * The third parameter has the `tenant` and the `caller`, unless `live` is 'public'.
+   */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     sources: { readonly [K in keyof H]: ReadDatabase } & ([keyof T] extends [never] ? unknown : TableReaders<T>),
@@ -151,7 +177,24 @@ export const isCached = (query: Pick<AnyQuery, 'definition'>): boolean => query.
 export const resultTtlMsDefault = 60_000
 const ttlMsMax = 365 * 86_400_000
 
-/** Defines a query. Throws 'app-invalid' if the definition is incomplete. */
+/**
+ * Defines a query, which is one kind of read.
+ *
+ * ```ts
+ * const left = query('stock.left', {
+ *   input: z.object({ sku: z.string() }),
+ *   tables: { stock },
+ *   live: 'public', // cached until a command changes the row, and clients can watch it
+ *   async load({ sku }, { stock }) {
+ *     const item = await stock.get(sku)
+ *     return item?.units ?? 0
+ *   },
+ * })
+ * ```
+ *
+ * All type parameters are inferred. Throws 'app-invalid' if the definition is incomplete, and 'option-unknown' or
+ * 'option-invalid' for a bad option.
+ */
 export function query<
   const Name extends string,
   Schema extends StandardSchemaV1,

@@ -54,7 +54,17 @@ export interface Table<R = unknown, Key extends keyof R = never, New = Partial<R
 }
 
 export interface KeylessTable<R, New = Partial<R>, Defaulted = never> extends Table<R, never, New, Defaulted> {
-  /** Names the columns that identify a row. They must be the primary key or a unique index. */
+  /**
+   * Names the columns that identify a row.
+   *
+   * ```ts
+   * const stock = table<{ sku: string; units: number }>(shop, 'stock').key('sku')
+   * // A key of several columns is passed as an object: `carts.get({ buyer, sku })`.
+   * const carts = table<{ buyer: string; sku: string }>(shop, 'cart').key('buyer', 'sku')
+   * ```
+   *
+   * The columns must be the primary key or a unique index.
+   */
   key<Key extends keyof R & string>(...columns: [Key, ...Key[]]): Table<R, Key, New, Defaulted>
 }
 
@@ -107,23 +117,43 @@ export interface FindOptions<R, Key extends keyof R = never> {
 /** The read methods of a table, which are available to queries and commands. */
 export interface TableReader<R, Key extends keyof R, KeyValue = TableKey<R, Key>> {
   /**
-   * Reads the row with this key, or returns null if there is no such row. In a command, the row stays locked until the
-   * commit, unless the table is declared as `readOnly`.
+   * Reads the row with this key, or returns null if there is no such row.
+   *
+   * ```ts
+   * // Read independent rows together, so that they share a round trip.
+   * const [item, order] = await Promise.all([tables.stock.get(input.sku), tables.orders.get(id)])
+   * if (item === null) return reject('sku-unknown')
+   * ```
+   *
+   * In a command, the row stays locked until the commit, unless the table is declared as `readOnly`.
    */
   get(key: KeyValue): Promise<Readonly<R> | null>
   /**
-   * Reads the rows that meet the conditions, by default in the order of their keys. In a command, it locks them like `get`.
-   * Without a limit, it fails if more than 10,000 rows match.
+   * Reads the rows that meet the conditions, by default in the order of their keys.
    *
-   *   bids.find({ lotId, bidderId: { not: leader } }, { orderBy: { amount: 'desc' }, limit: 2 })
+   * ```ts
+   * const largest = await tables.orders.find(
+   *   { buyer: input.buyer, state: { not: 'unpaid' } },
+   *   { orderBy: { units: 'desc' }, limit: 10 },
+   * )
+   * ```
+   *
+   * In a command, it locks them like `get`. Without a limit, it fails if more than 10,000 rows match.
    */
   find<Given = unknown, Value = never, Generic = never>(
     where: DefinedConditions<Where<R>, R, Given, Value, Generic>,
     options: FindOptions<R, Key> | undefined,
   ): Promise<Readonly<R>[]>
   /**
-   * Reads the rows that meet the conditions, in the order of their keys. In a command, it locks them like `get`. It fails
-   * if more than 10,000 rows match.
+   * Reads the rows that meet the conditions, in the order of their keys.
+   *
+   * ```ts
+   * const open = await tables.orders.find({ buyer: input.buyer, state: 'open' })
+   * const skus = open.map(({ sku }) => sku)
+   * const scarce = await tables.stock.find({ sku: { in: skus }, units: { lt: 5 } })
+   * ```
+   *
+   * In a command, it locks them like `get`. It fails if more than 10,000 rows match.
    */
   find<Given = unknown, Value = never, Generic = never>(
     where: DefinedConditions<Where<R>, R, Given, Value, Generic>,
@@ -131,14 +161,27 @@ export interface TableReader<R, Key extends keyof R, KeyValue = TableKey<R, Key>
   /**
    * Counts the rows that meet the conditions, and locks none of them.
    *
-   *   bids.count({ bidderId, createdAt: { gte: hourAgo } })
+   * ```ts
+   * const unpaid = await tables.orders.count({ buyer: input.buyer, state: 'unpaid' })
+   * if (unpaid >= 3) return reject('too-many-unpaid')
+   * ```
    */
   count<Given = unknown, Value = never, Generic = never>(where?: DefinedConditions<Where<R>, R, Given, Value, Generic>): Promise<number>
 }
 
 /** The methods that a command can call on a table without a key. */
 export interface TableAppender<New> {
-  /** Inserts a row. Omitted columns get their defaults. */
+  /**
+   * Inserts a row.
+   *
+   * ```ts
+   * if (await tables.orders.get(id)) return reject('order-exists')
+   * tables.orders.insert({ id, sku: input.sku, buyer: input.buyer, units: 1, state: 'open' })
+   * return accept()
+   * ```
+   *
+   * Omitted columns get their defaults.
+   */
   insert<Given = unknown, Value = never, Generic = never>(row: Defined<New, Given, Value, Generic>): void
 }
 
@@ -146,24 +189,59 @@ export interface TableAppender<New> {
 export interface TableWriter<R, Key extends keyof R, New = Partial<R>, Defaulted = never, KeyValue = TableKey<R, Key>>
   extends TableReader<R, Key, KeyValue>,
     TableAppender<New & Pick<R, Exclude<Key, Defaulted>>> {
-  /** Reserves an unused value of the key's generated column, or of its only integer column. The reserved ids may have gaps. */
+  /**
+   * Reserves an unused value of the key's generated column, or of its only integer column.
+   *
+   * ```ts
+   * const invoice = await tables.invoices.nextId()
+   * tables.invoices.insert({ id: invoice, buyer: input.buyer, cents: 1_250 })
+   * return accept({ invoice })
+   * ```
+   *
+   * The reserved ids may have gaps.
+   */
   nextId(): Promise<TableId<R[Key]>>
-  /** Sets columns of the row with this key. Does nothing if there is no such row. */
+  /**
+   * Sets columns of the row with this key.
+   *
+   * ```ts
+   * const order = await tables.orders.get(id)
+   * if (order?.state !== 'open') return reject('order-closed')
+   * tables.orders.update(id, { state: 'paid' })
+   * ```
+   *
+   * Does nothing if there is no such row.
+   */
   update<Given = unknown, Value = never, Generic = never>(
     key: KeyValue,
     changes: Defined<Partial<Omit<R, Key>>, Given, Value, Generic>,
   ): void
   /**
-   * Adds amounts to columns of the row with this key. Does nothing if there is no such row. An amount given as a string
-   * is treated as an exact decimal.
+   * Adds amounts to columns of the row with this key.
+   *
+   * ```ts
+   * const item = await tables.stock.get(input.sku)
+   * if (item === null || item.units < input.units) return reject('sold-out')
+   * tables.stock.add(input.sku, { units: -input.units })
+   * ```
+   *
+   * Does nothing if there is no such row. An amount given as a string is treated as an exact decimal.
    */
   add<Given = unknown, Value = never, Generic = never>(
     key: KeyValue,
     amounts: Defined<{ readonly [Column in Exclude<keyof R, Key>]?: number | bigint | string }, Given, Value, Generic>,
   ): void
   /**
-   * Inserts a row, or updates the existing row with the same key. In an update, the values of the `add` columns are
-   * added to the stored values, and the `insertOnly` columns are left unchanged.
+   * Inserts a row, or updates the existing row with the same key.
+   *
+   * ```ts
+   * // Creates the product, or adds the delivery to its stock.
+   * tables.stock.upsert({ sku: input.sku, units: input.units }, { add: ['units'] })
+   * return accept()
+   * ```
+   *
+   * In an update, the values of the `add` columns are added to the stored values, and the `insertOnly` columns are left
+   * unchanged.
    */
   upsert<Given = unknown, Value = never, Generic = never>(
     row: Defined<New & Pick<R, Exclude<Key, Defaulted>>, Given, Value, Generic>,
@@ -172,7 +250,15 @@ export interface TableWriter<R, Key extends keyof R, New = Partial<R>, Defaulted
       readonly insertOnly?: readonly (keyof R)[] | undefined
     },
   ): void
-  /** Deletes the row with this key, if there is one. */
+  /**
+   * Deletes the row with this key, if there is one.
+   *
+   * ```ts
+   * for (const order of await tables.orders.find({ buyer: input.buyer, state: 'unpaid' })) {
+   *   tables.orders.delete(order.id)
+   * }
+   * ```
+   */
   delete(key: KeyValue): void
 }
 
@@ -199,15 +285,36 @@ export type TableReaders<T extends Tables> = {
 }
 
 /**
- * Declares a table of a database. Headrace does not create the table, and checks the declaration against
- * the database when the app starts. Throws 'app-invalid', 'option-unknown' and 'option-invalid'.
+ * Declares a table of a database.
+ *
+ * ```ts
+ * const shop = sqlite('shop', {
+ *   schema: 'create table if not exists stock (sku text primary key not null, units integer not null)',
+ * })
+ * const stock = table<{ sku: string; units: number }>(shop, 'stock').key('sku')
+ * ```
+ *
+ * The first type argument is the row as it is read, and the optional second one is the row to insert. A table without
+ * `.key()` has only `insert`.
+ *
+ * Headrace does not create the table, and checks the declaration against the database when the app starts. Throws
+ * 'app-invalid', 'option-unknown' and 'option-invalid'.
  */
 export function table<R extends RowOf<R> = Row, New = Partial<R>, Defaulted extends keyof R = never>(
   database: DatabaseHandle,
   name: string,
   options?: TableOptions<NoInfer<R>>,
 ): KeylessTable<R, New, Defaulted>
-/** Declares a table whose rows have values that need a conversion, such as JSON. */
+/**
+ * Declares a table whose rows have values that need a conversion, such as JSON.
+ *
+ * ```ts
+ * const products = table<{ sku: string; isListed: boolean; tags: string[] }>(shop, 'product', {
+ *   casing: 'snake_case', // isListed is the column is_listed
+ *   columns: { isListed: { fromDatabase: Boolean }, tags: { json: true } },
+ * }).key('sku')
+ * ```
+ */
 export function table<R extends object = Row, New = Partial<R>, Defaulted extends keyof R = never>(
   database: DatabaseHandle,
   name: string,

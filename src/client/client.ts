@@ -45,8 +45,15 @@ const timeoutMsMax = 2 ** 31 - 1
 /**
  * Creates a client for an app.
  *
- * For typed inputs, results and rejection codes, import `app` as a type and call `createClient<typeof app>`. The client
- * loads none of the app's code.
+ * ```ts
+ * const client = createClient<typeof app>({ urls: 'http://localhost:8080' })
+ *
+ * const outcome = await client.order.buy({ sku: 'tea', buyer: 'ann', units: 2 })
+ * if (outcome.status === 'rejected') console.log(outcome.code) // sold-out
+ * console.log(await client.query.stock.left({ sku: 'tea' }))
+ * ```
+ *
+ * For typed inputs, results and rejection codes, import `app` as a type. The client loads none of the app's code.
  *
  * Throws 'option-invalid' or 'option-unknown'.
  */

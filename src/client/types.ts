@@ -60,7 +60,19 @@ export type WatchSnapshot<Result> =
 
 /** The results of a live query, as an async iterable and as a store. The store's functions need no `this`. */
 export interface Watch<Result> extends AsyncGenerator<Result, void, undefined> {
-  /** Calls `listener` whenever the snapshot changes, and returns a function that unsubscribes. The first listener starts the watch. */
+  /**
+   * Calls `listener` whenever the snapshot changes, and returns a function that unsubscribes.
+   *
+   * ```ts
+   * const units = watch(client.query.stock.left, { sku: 'tea' })
+   * const unsubscribe = units.subscribe(() => {
+   *   const { status, result } = units.getSnapshot()
+   *   if (status === 'live') console.log(`${result} left`)
+   * })
+   * ```
+   *
+   * The first listener starts the watch.
+   */
   readonly subscribe: (listener: () => void) => () => void
   /** Returns the same object until the state changes. */
   readonly getSnapshot: () => WatchSnapshot<Result>
@@ -97,7 +109,17 @@ type Tree<Calls> = {
     Tree<{ [Name in keyof Calls as Name extends `${First}.${infer Rest}` ? Rest : never]: Calls[Name] }>
 }
 
-/** The client of an app. Send a command as `client.order.buy(input)`, and run a query as `client.query.stock.left(input)`. */
+/**
+ * The client of an app, with a method for each command, and a method under `query` for each query.
+ *
+ * ```ts
+ * // A command that is resent with the same id is applied only once.
+ * const outcome = await client.order.buy({ sku: 'tea', buyer: 'ann', units: 2 }, { id: 'basket-7' })
+ * const units = await client.query.stock.left({ sku: 'tea' }, { timeoutMs: 2_000 })
+ * ```
+ *
+ * A call throws a `ClientError` if it gets no outcome or result.
+ */
 export type Client<Of extends App> =
   Of extends App<infer Commands, infer Queries>
     ? string extends Commands[number]['name']

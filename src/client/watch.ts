@@ -19,14 +19,17 @@ type AnyQueryCall = (input: never, options: CallOptions & { readonly id: null })
  * Yields the result of a live query, and then a new result whenever the result changes.
  *
  * ```ts
- * for await (const seats of watch(client.query.seat.map, { event: 'jazz' })) draw(seats)
+ * for await (const units of watch(client.query.stock.left, { sku: 'tea' })) {
+ *   console.log(`${units} left`)
+ *   if (units === 0) break
+ * }
  * ```
  *
  * The watch connects when the loop starts or a listener subscribes, and reconnects by itself. It pauses while its page
  * is hidden. A slow loop gets the newest result. `break`, `return()` and the signal end the loop without an error.
  *
- * Throws 'option-invalid', 'option-unknown' or 'parameter-invalid'. The loop throws a `ClientError` if Headrace
- * refuses the request permanently, or if the first result does not arrive within `timeoutMs`.
+ * Throws 'option-invalid', 'option-unknown' or 'parameter-invalid'. The loop throws a `ClientError` if Headrace refuses
+ * the request permanently, or if the first result does not arrive within `timeoutMs`.
  */
 export function watch<Query extends AnyQueryCall>(
   query: Query,

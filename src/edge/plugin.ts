@@ -1,9 +1,6 @@
 /**
  * A Fastify plugin that adds an app's routes to the user's existing server.
  *
- *   await fastify.register(headrace, { app, prefix: '/hr' })
- *   await fastify.register(headrace, { app: './app.ts', prefix: '/hr' })
- *
  * If `app` is an object, the app runs in the server's process, and the plugin neither starts nor stops it. A handler
  * that hangs blocks the whole server. With SQLite, every commit blocks the event loop for one fsync.
  *
@@ -168,8 +165,17 @@ async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: 
 }
 
 /**
- * A Fastify plugin that registers an app's routes. Throws 'option-unknown', 'option-invalid', or the error from
- * starting the app's file.
+ * A Fastify plugin that registers an app's routes.
+ *
+ * ```ts
+ * const server = Fastify({ return503OnClosing: false })
+ * await server.register(headrace, { app: './app.ts', prefix: '/shop' })
+ * closeOnSignals(server)
+ * await server.listen({ port: 3000 })
+ * ```
+ *
+ * With a path, the app runs in separate processes. With an app object, it runs in the server's process, and you start
+ * and stop it yourself. Throws 'option-unknown', 'option-invalid', or the error from starting the app's file.
  *
  * The server parameter has the type `object`, because the types of different Fastify versions are incompatible, and
  * frameworks such as NestJS bring their own version of Fastify.

@@ -90,8 +90,17 @@ export { errorTable } from '../std/errors/error-table.ts'
 export { HeadraceError } from '../std/errors/errors.ts'
 
 /**
- * Defines an app, which is a set of commands and queries over databases. No database is opened until `app.start()` is
- * called.
+ * Defines an app, which is a set of commands and queries over databases.
+ *
+ * ```ts
+ * const app = defineApp({ name: 'shop', commands: [buy, charge, expire], queries: [left] })
+ *
+ * // Export the app as the default for `headrace start app.ts`, or start it in your own program:
+ * await app.start()
+ * await app.submit(buy, { sku: 'tea', buyer: 'ann', units: 2 })
+ * ```
+ *
+ * No database is opened until `app.start()` is called.
  *
  * Validates the definition and its options, and throws 'option-unknown', 'option-invalid' or 'app-invalid'.
  */

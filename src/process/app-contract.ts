@@ -53,6 +53,12 @@ export interface DeadLetterBox {
   /**
    * Queues the dead letter's command again, ahead of the commands that are waiting behind it.
    *
+   * ```ts
+   * for (const { position } of await app.deadLetters.list()) {
+   *   await app.deadLetters.redrive(position)
+   * }
+   * ```
+   *
    * An id is applied only once. So if the same id has been resent in the meantime, and the resent command was applied
    * or rejected or is still waiting, the dead letter is dropped instead. The promise then resolves with 'decided' if
    * the resent command was applied or rejected, or with 'waiting' if it is still waiting. Throws 'dead-letter-unknown'.
@@ -118,36 +124,89 @@ export interface App<
   listens?(address: NodeAddress): () => void
   /** Announces that a server will call `stop` after `delayMs`. The app starts its handovers, and still accepts commands. */
   announceStop?(delayMs: number): void
-  /** Opens the databases, runs recovery, and starts to accept commands. It can be called only once. */
+  /**
+   * Opens the databases, runs recovery, and starts to accept commands.
+   *
+   * ```ts
+   * await app.start({ dataDir: './data' })
+   * await app.submit(buy, { sku: 'tea', buyer: 'ann', units: 2 })
+   * await app.stop()
+   * ```
+   *
+   * It can be called only once.
+   */
   start(options?: StartOptions): Promise<void>
   /**
-   * Stops accepting commands, finishes the work in flight and closes the app, within `stopTimeoutMs`. Waiting commands
-   * that are stored durably are applied after the next start.
+   * Stops accepting commands, finishes the work in flight and closes the app, within `stopTimeoutMs`.
+   *
+   * ```ts
+   * process.once('SIGTERM', async () => {
+   *   await app.stop()
+   * })
+   * ```
+   *
+   * Waiting commands that are stored durably are applied after the next start.
    */
   stop(): Promise<void>
   status(): Promise<AppStatus>
-  /** Submits a command and waits for its outcome. */
+  /**
+   * Submits a command and waits for its outcome.
+   *
+   * ```ts
+   * const outcome = await app.submit(buy, { sku: 'tea', buyer: 'ann', units: 2 }, { id: 'order-1' })
+   * if (outcome.status === 'committed') console.log(outcome.result.left)
+   * if (outcome.status === 'rejected') console.log(outcome.code) // sold-out
+   * ```
+   *
+   * Throws a `HeadraceError` if the command is refused or its outcome is unknown. If the error is `retryable`, resend
+   * the command with the same `id`.
+   */
   submit<Name extends string, Input, Output, Result, Code extends string>(
     command: Command<Name, Input, Output, Result, Code>,
     input: NoInfer<Input>,
     options?: SubmitOptions,
   ): Promise<Outcome<Result, Code>>
-  /** Submits a command and resolves as soon as the command is stored durably. */
+  /**
+   * Submits a command and resolves as soon as the command is stored durably.
+   *
+   * ```ts
+   * const enqueued = await app.enqueue(buy, { sku: 'tea', buyer: 'ann', units: 2 })
+   * // The command now survives a crash.
+   * const { status } = await enqueued.outcome()
+   * ```
+   */
   enqueue<Name extends string, Input, Output, Result, Code extends string>(
     command: Command<Name, Input, Output, Result, Code>,
     input: NoInfer<Input>,
     options?: SubmitOptions,
   ): Promise<Enqueued<Result, Code> & Receipt>
-  /** Runs a query. The result is plain JSON data, the same as an HTTP client would receive. */
+  /**
+   * Runs a query.
+   *
+   * ```ts
+   * await app.submit(buy, { sku: 'tea', buyer: 'ann', units: 2 })
+   * // After a command's outcome, every query sees its changes.
+   * const units = await app.query(left, { sku: 'tea' })
+   * ```
+   *
+   * The result is plain JSON data, the same as an HTTP client would receive.
+   */
   query<Name extends string, Input, Output, Result>(
     query: Query<Name, Input, Output, Result>,
     input: NoInfer<Input>,
     options?: Omit<SubmitOptions, 'id'>,
   ): Promise<Result>
   /**
-   * Yields the result of a query that has a key, and then each changed result. A slow loop skips to the newest result.
-   * The loop ends when `signal` aborts or the app stops. Until the first result, it throws the same errors as `query`.
-   * After that, transient errors are retried.
+   * Yields the result of a query that has `live` or `key`, and then each changed result.
+   *
+   * ```ts
+   * for await (const units of app.watch(left, { sku: 'tea' })) {
+   *   if (units === 0) break
+   * }
+   * ```
+   *
+   * A slow loop skips to the newest result. The loop ends when `signal` aborts or the app stops. Until the first
+   * result, it throws the same errors as `query`. After that, transient errors are retried.
    */
   watch<Name extends string, Input, Output, Result>(
     query: Query<Name, Input, Output, Result>,

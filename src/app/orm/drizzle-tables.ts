@@ -65,10 +65,20 @@ interface Description {
 }
 
 /**
- * Declares a table or a view of a Drizzle schema for `tables`, with its primary key, property names, types, conversions,
- * `$defaultFn` and `$onUpdate`.
+ * Declares a table or a view of a Drizzle schema for `tables`, with its primary key, property names, types,
+ * conversions, `$defaultFn` and `$onUpdate`.
  *
- *   const bids = tableOf(db, schema.bids)
+ * ```ts
+ * const restock = command('stock.add', {
+ *   input: z.object({ sku: z.string(), units: z.int().positive() }),
+ *   key: ({ sku }) => sku,
+ *   tables: { stock: tableOf(shop, schema.stock) },
+ *   run({ input, tables: { stock } }) {
+ *     stock.upsert(input, { add: ['units'] })
+ *     return accept()
+ *   },
+ * })
+ * ```
  *
  * Throws 'option-invalid' if the table is not one of the database's engine.
  */

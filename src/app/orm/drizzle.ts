@@ -126,14 +126,23 @@ function clientsFor(handle: DatabaseHandle, engine: OrmEngine, options: AnyOptio
 }
 
 /**
- * Sets up Drizzle for a database. Call the result with the database that a handler or a query receives, to get a
- * Drizzle client whose statements belong to that handler's transaction.
+ * Sets up Drizzle for a database.
  *
- *   const orm = drizzleFor(shop, { schema })
- *   const orm = drizzleFor(shop, { relations }) // with the relations of Drizzle 1.0
- *   run: ({ databases }) => orm(databases.shop).select().from(item)…
+ * ```ts
+ * const orm = drizzleFor(shop, { schema }) // with the relations of Drizzle 1.0: { relations }
  *
- * Throws 'option-invalid' if the schema has no tables for the database's engine, or if the version of Drizzle is not supported.
+ * const soldOut = query('stock.sold-out', {
+ *   input: z.object({}),
+ *   databases: { shop },
+ *   load: (_, { shop }) => orm(shop).select().from(schema.stock).where(eq(schema.stock.units, 0)),
+ * })
+ * ```
+ *
+ * Call the result with the database that a handler or a query receives, to get a Drizzle client whose statements belong
+ * to that handler's transaction.
+ *
+ * Throws 'option-invalid' if the schema has no tables for the database's engine, or if the version of Drizzle is not
+ * supported.
  */
 export function drizzleFor<Schema extends AnySchema>(
   handle: DatabaseHandle,

@@ -65,11 +65,20 @@ const engines = {
 }
 
 /**
- * Sets up Kysely for a database. Call the result with the database that a handler or a query receives, to get a Kysely
- * instance whose statements belong to that handler's transaction.
+ * Sets up Kysely for a database.
  *
- *   const orm = kyselyFor<Tables>(shop)
- *   run: ({ databases }) => orm(databases.shop).selectFrom('item')…
+ * ```ts
+ * const orm = kyselyFor<{ stock: { sku: string; units: number } }>(shop)
+ *
+ * const soldOut = query('stock.sold-out', {
+ *   input: z.object({}),
+ *   databases: { shop },
+ *   load: (_, { shop }) => orm(shop).selectFrom('stock').select('sku').where('units', '=', 0).execute(),
+ * })
+ * ```
+ *
+ * Call the result with the database that a handler or a query receives, to get a Kysely instance whose statements
+ * belong to that handler's transaction.
  */
 export function kyselyFor<Tables>(handle: DatabaseHandle, options: KyselyOptions = {}): (database: ReadDatabase) => Kysely<Tables> {
   const engine = engineOf('kyselyFor', handle)

@@ -28,8 +28,15 @@ export class Cache extends Namespace {
   }
 
   /**
-   * Returns a namespace: a separate set of keys with its own defaults, which shares this cache's memory. A later call
-   * with the same name and no options returns the same namespace.
+   * Returns a namespace: a separate set of keys with its own defaults, which shares this cache's memory.
+   *
+   * ```ts
+   * const prices = cache.namespace('prices', { ttlMs: 5_000 })
+   * const cents = await prices.get('tea', () => readPrice('tea'))
+   * await prices.clear()
+   * ```
+   *
+   * A later call with the same name and no options returns the same namespace.
    */
   namespace(name: string, options?: NamespaceOptions): Namespace {
     checkNamespace(name)
@@ -109,7 +116,18 @@ function namespaceOptionsOf(options: CacheOptions): NamespaceOptions {
   return picked
 }
 
-/** Creates a cache. Throws 'option-unknown' or 'option-invalid' if an option is wrong. */
+/**
+ * Creates a cache.
+ *
+ * ```ts
+ * const cache = createCache({ ttlMs: 60_000 })
+ *
+ * const cents = await cache.get('price:tea', () => readPrice('tea'))
+ * await cache.invalidate('price:tea') // after a new price has been committed
+ * ```
+ *
+ * Throws 'option-unknown' or 'option-invalid' if an option is wrong.
+ */
 export function createCache(options: CacheOptions = {}): Cache {
   const core = new CacheCore(options)
   return new Cache(options, core, new Tiers(core, options))

@@ -34,7 +34,16 @@ export interface ListLocksOptions {
   readonly scan?: boolean | undefined
 }
 
-/** Returns the locks that have holders or waiters, sorted by key. */
+/**
+ * Returns the locks that have holders or waiters, sorted by key.
+ *
+ * ```ts
+ * const engine = redisLocks({ url: process.env.REDIS_URL })
+ * for (const { key, holders } of await listLocks(engine, { max: 100 })) {
+ *   console.log(key, holders.map(({ owner }) => owner))
+ * }
+ * ```
+ */
 export async function listLocks(engine: LockEngine, options: ListLocksOptions = {}): Promise<LockListing[]> {
   checkNames('list', options, ['max', 'scan'])
   const { max = 1_000, scan } = options
@@ -50,8 +59,15 @@ export async function findLock(engine: LockEngine, key: string): Promise<LockLis
 }
 
 /**
- * Revokes a lock from all of its holders, or only from the holder `id`, and grants the lock to the next waiter. A
- * reachable holder is notified immediately, but only the fence in the database stops its further writes. Returns the
+ * Revokes a lock from all of its holders, or only from the holder `id`, and grants the lock to the next waiter.
+ *
+ * ```ts
+ * const engine = redisLocks({ url: process.env.REDIS_URL })
+ * const broken = await breakLock(engine, 'sku:tea')
+ * await engine.close()
+ * ```
+ *
+ * A reachable holder is notified immediately, but only the fence in the database stops its further writes. Returns the
  * number of broken leases.
  */
 export async function breakLock(engine: LockEngine, key: string, options: { readonly id?: string | undefined } = {}): Promise<number> {

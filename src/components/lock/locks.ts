@@ -1,9 +1,6 @@
 /**
  * The lock API, which runs on top of a lock engine.
  *
- *   const locks = createLocks(redisLocks({ url }))
- *   await locks.using('sku:1', async (lease) => { … lease.token … })
- *
  * A lock alone is never safe: a holder that is paused beyond its lease continues to write when it resumes. Pass `lease`
  * to the fence of each database that you write to.
  */
@@ -38,17 +35,52 @@ export interface Semaphore {
 
 export interface Locks {
   /**
-   * Acquires one key, or several keys in sorted order. Either all keys are acquired or none. Waits up to `waitMs`.
-   * Rejects with 'lock-timeout', or with the reason of the aborted signal.
+   * Acquires one key, or several keys in sorted order.
+   *
+   * ```ts
+   * // `await using` releases the lease at the end of the block.
+   * await using lease = await locks.acquire(['sku:tea', 'sku:cup'], { waitMs: 1_000 })
+   * await sendReport({ signal: lease.signal })
+   * ```
+   *
+   * Either all keys are acquired or none. Waits up to `waitMs`. Rejects with 'lock-timeout', or with the reason of the
+   * aborted signal.
    */
   acquire(key: string | readonly string[], options?: AcquireOptions): Promise<Lease>
-  /** Acquires the lock without waiting. Resolves to null if the lock is not free. */
+  /**
+   * Acquires the lock without waiting.
+   *
+   * ```ts
+   * await using lease = await locks.tryAcquire('report')
+   * if (lease === null) return // another process sends the report
+   * await sendReport({ signal: lease.signal })
+   * ```
+   *
+   * Resolves to null if the lock is not free.
+   */
   tryAcquire(key: string | readonly string[], options?: Omit<AcquireOptions, 'waitMs'>): Promise<Lease | null>
-  /** Acquires the lock, calls `run`, and releases the lock. Rejects with 'lease-lost' if the lease ended before `run` finished. */
+  /**
+   * Acquires the lock, calls `run`, and releases the lock.
+   *
+   * ```ts
+   * await locks.using('report', async (lease) => {
+   *   await sendReport({ signal: lease.signal }) // the signal aborts if the lease is lost
+   * })
+   * ```
+   *
+   * Rejects with 'lease-lost' if the lease ended before `run` finished.
+   */
   using<T>(key: string | readonly string[], run: (lease: Lease) => Promise<T> | T, options?: AcquireOptions): Promise<T>
   /**
-   * Returns a semaphore that allows at most `limit` permits of the key to be held at the same time. `limit` is 1 to
-   * 1000000, and all users of the key must pass the same limit.
+   * Returns a semaphore that allows at most `limit` permits of the key to be held at the same time.
+   *
+   * ```ts
+   * // At most three reports at the same time, across all processes.
+   * const reports = locks.semaphore('reports', 3)
+   * await reports.using(() => sendReport())
+   * ```
+   *
+   * `limit` is 1 to 1000000, and all users of the key must pass the same limit.
    */
   semaphore(key: string, limit: number): Semaphore
   list(options?: ListLocksOptions): Promise<LockListing[]>
@@ -61,8 +93,18 @@ export interface Locks {
 }
 
 /**
- * Creates locks on an engine: `redisLocks`, `postgresLocks`, `etcdLocks`, `sqliteLocks` or `memoryLocks`. The returned
- * object takes ownership of the engine.
+ * Creates locks on an engine: `redisLocks`, `postgresLocks`, `etcdLocks`, `sqliteLocks` or `memoryLocks`.
+ *
+ * ```ts
+ * const locks = createLocks(redisLocks({ url: process.env.REDIS_URL }))
+ *
+ * await locks.using('sku:tea', (lease) =>
+ *   postgresFenced(pool, lease, (client) => client.query(`update stock set units = 10 where sku = 'tea'`)),
+ * )
+ * ```
+ *
+ * A lock alone is not safe, because a paused holder can outlive its lease. Pass the lease to the fence of each database
+ * that you write to. The returned object takes ownership of the engine.
  */
 export function createLocks(engine: LockEngine, options: LocksOptions = {}): Locks {
   return new EngineLocks(engine, options)

@@ -3,9 +3,16 @@ import { hash32, partitionHash } from '../../std/hash.ts'
 import { type MessageHeaders, type QueueTopic, sharedPartition, sharedPartitions } from './contract.ts'
 
 /**
- * Returns the partition of a key, numbered from 0. The hash is murmur2 of the key's bytes, as in the default
- * partitioner of Kafka's producers, so that other programs can compute the same partition. Changing this function would
- * move keys to other partitions and break their order.
+ * Returns the partition of a key, numbered from 0.
+ *
+ * ```ts
+ * await queue.declare('orders', { partitions: 16 })
+ * await queue.producer.publish('orders', { sku: 'tea' }, { key: 'ann' })
+ * const partition = partitionOf('ann', 16) // where that message is stored
+ * ```
+ *
+ * The hash is murmur2 of the key's bytes, as in the default partitioner of Kafka's producers, so that other programs
+ * can compute the same partition. Changing this function would move keys to other partitions and break their order.
  */
 export function partitionOf(key: string, partitions: number): number {
   return partitionHash(key) % partitions

@@ -90,17 +90,52 @@ export interface RunOptions extends Optional<ConsumerLimits>, OldRunOptions {
 }
 
 export interface Producer {
-  /** Publishes a message, and resolves when it is durable. Messages with the same key keep the order in which they were published. */
+  /**
+   * Publishes a message, and resolves when it is durable.
+   *
+   * ```ts
+   * // After an error, publish again with the same id.
+   * await queue.producer.publish('orders', { sku: 'tea', buyer: 'ann' }, { key: 'ann', id: 'order-1' })
+   * await queue.producer.publish('reminders', { buyer: 'ann' }, { delay: 60_000 })
+   * ```
+   *
+   * Messages with the same key keep the order in which they were published.
+   */
   publish(topic: string, message: unknown, options?: PublishOptions): Promise<Published>
 }
 
 export interface Consumer {
   /**
-   * Starts a consumer that passes one message to each handler call. Messages with the same key are handled in order,
-   * and different keys are handled concurrently.
+   * Starts a consumer that passes one message to each handler call.
+   *
+   * ```ts
+   * await queue.consumer.run<{ buyer: string }>(
+   *   'orders',
+   *   async ({ value, signal }) => {
+   *     if (value.buyer === '') throw new Unprocessable('nobody to mail') // a dead letter without retries
+   *     await sendMail(value.buyer, { signal })
+   *   },
+   *   { group: 'mail', concurrency: 20 },
+   * )
+   * ```
+   *
+   * Messages with the same key are handled in order, and different keys are handled concurrently. A message is
+   * acknowledged when its handler returns, and retried when the handler throws.
    */
   run<T = unknown>(topic: string, handler: (delivery: Delivery<T>) => unknown, options?: RunOptions): Promise<Consumption>
-  /** Starts a consumer that passes up to `batch` messages to each handler call. If a batch fails, its messages are retried one by one. */
+  /**
+   * Starts a consumer that passes up to `batch` messages to each handler call.
+   *
+   * ```ts
+   * await queue.consumer.runBatch<{ buyer: string }>(
+   *   'orders',
+   *   (deliveries) => sendMails(deliveries.map(({ value }) => value.buyer)),
+   *   { group: 'mail', batch: 100 },
+   * )
+   * ```
+   *
+   * If a batch fails, its messages are retried one by one.
+   */
   runBatch<T = unknown>(topic: string, handler: (deliveries: readonly Delivery<T>[]) => unknown, options?: RunOptions): Promise<Consumption>
 }
 
@@ -108,15 +143,34 @@ export interface Queue extends AsyncDisposable {
   readonly engine: QueueEngine
   readonly producer: Producer
   readonly consumer: Consumer
-  /** Creates a topic, or opens an existing topic and adds any new groups. */
+  /**
+   * Creates a topic, or opens an existing topic and adds any new groups.
+   *
+   * ```ts
+   * // Each group receives every message.
+   * const topic = await queue.declare('orders', { partitions: 16, groups: ['billing', 'mail'] })
+   * console.log(await topic.groups())
+   * ```
+   */
   declare(name: string, options?: DeclareOptions): Promise<TopicAdmin>
   /** Opens an existing topic. Rejects with 'topic-unknown' if the topic does not exist. */
   topic(name: string): Promise<TopicAdmin>
   topics(): Promise<string[]>
   /**
-   * Publishes a message at each time that matches a cron expression. Call this method in every process: each message is
-   * still published only once. If scheduled times pass while no process is running, the next process to start catches
-   * up with one message. Rejects with 'option-invalid' if the schedule is not valid.
+   * Publishes a message at each time that matches a cron expression.
+   *
+   * ```ts
+   * await queue.schedule('nightly', {
+   *   cron: '0 3 * * *',
+   *   timezone: 'Europe/Berlin',
+   *   topic: 'reports',
+   *   message: { kind: 'sales' },
+   * })
+   * ```
+   *
+   * Call this method in every process: each message is still published only once. If scheduled times pass while no
+   * process is running, the next process to start catches up with one message. Rejects with 'option-invalid' if the
+   * schedule is not valid.
    */
   schedule(name: string, schedule: Schedule): Promise<void>
   /** Returns the queue depth and message age for each group of every topic that this queue has declared or used. */
@@ -125,7 +179,19 @@ export interface Queue extends AsyncDisposable {
   close(): Promise<void>
 }
 
-/** Creates a message queue on the given engine. Throws 'option-invalid' or 'option-unknown' for bad options. */
+/**
+ * Creates a message queue on the given engine.
+ *
+ * ```ts
+ * const queue = createQueue({ engine: sqliteQueue({ file: './data/queue.sqlite' }) })
+ * await queue.declare('orders')
+ *
+ * await queue.consumer.run<{ buyer: string }>('orders', ({ value }) => sendMail(value.buyer))
+ * await queue.producer.publish('orders', { buyer: 'ann' })
+ * ```
+ *
+ * Throws 'option-invalid' or 'option-unknown' for bad options.
+ */
 export function createQueue(options: QueueOptions): Queue {
   return new MessageQueue(options)
 }

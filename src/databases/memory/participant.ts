@@ -2,8 +2,6 @@
  * An in-memory database that takes part in global transactions. It serves users' unit tests, and seeded simulations in
  * which engines, networks and processes fail at the worst moment.
  *
- *   const stock = memory('stock', { tables: { item: { key: 'sku', rows } } })
- *
  * The store plays the role of the server, and the participant is one of its clients. `participant.kill()` terminates
  * the client as SIGKILL would, and `store.crash()` crashes the server. The `fault` option simulates network failures:
  * the request is lost, the response is lost, or the request arrives long after the client has given up.
@@ -37,7 +35,16 @@ export interface MemoryHandle<Name extends string = string> extends ParticipantH
 
 const memoryOptionNames = ['tables', 'canPrepare', 'canDecide', 'store', 'fault', 'delayMs', 'lateMs', 'lockWaitMs', 'pause', 'sql']
 
-/** Creates the handle of an in-memory database with the given name. */
+/**
+ * Declares an in-memory database, for tests of global transactions.
+ *
+ * ```ts
+ * const warehouse = memory('warehouse', {
+ *   tables: { stock: { key: 'sku', rows: [{ sku: 'tea', units: 5 }] } },
+ * })
+ * await using coordinator = await createCoordinator({ deployment: 'test', databases: [warehouse] })
+ * ```
+ */
 export function memory<Name extends string>(name: Name, options: MemoryOptions): MemoryHandle<Name> {
   checkNames(`memory '${name}'`, options, memoryOptionNames)
   const store = options.store ?? new MemoryStore(name, options.tables)

@@ -50,8 +50,16 @@ const optionNames = ['url', 'pool', 'schema', 'headraceSchema', 'poolMax', 'stat
 const auxiliaryMax = 4
 
 /**
- * Declares a MySQL or MariaDB database for an app or a coordinator. No connection is opened before `connect` is called.
- * Throws 'option-invalid' or 'option-unknown' for bad options.
+ * Declares a MySQL or MariaDB database for an app or a coordinator.
+ *
+ * ```ts
+ * const shop = mysql('shop', {
+ *   url: process.env.SHOP_URL, // mysql://user:password@host:3306/shop
+ *   schema: 'create table if not exists stock (sku varchar(40) primary key, units integer not null)',
+ * })
+ * ```
+ *
+ * No connection is opened before `connect` is called. Throws 'option-invalid' or 'option-unknown' for bad options.
  */
 export function mysql<const Name extends string>(name: Name, options: MysqlOptions): ParticipantHandle<Name> {
   checkHandleOptions('MySQL', name, options, optionNames)

@@ -17,8 +17,16 @@ import { tableCatalog } from './catalog/declared-tables.ts'
 const auxiliaryMax = 2
 
 /**
- * Declares a PostgreSQL database with the given name. Throws 'option-invalid' or 'option-unknown' if the name or the
- * options are not valid.
+ * Declares a PostgreSQL database for an app or a coordinator.
+ *
+ * ```ts
+ * const shop = postgres('shop', {
+ *   url: process.env.SHOP_URL, // postgres://user:password@host:5432/shop
+ *   schema: 'create table if not exists stock (sku text primary key, units integer not null)',
+ * })
+ * ```
+ *
+ * Throws 'option-invalid' or 'option-unknown' if the name or the options are not valid.
  */
 export function postgres<const Name extends string>(name: Name, options: PostgresOptions): ParticipantHandle<Name> {
   const resolved = resolveOptions(name, options)

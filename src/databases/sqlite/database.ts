@@ -29,8 +29,16 @@ export interface SqliteOptions {
 }
 
 /**
- * Declares a SQLite database for an app or for `createCoordinator`. The file is opened when the app or the coordinator
- * starts.
+ * Declares a SQLite database for an app or for `createCoordinator`.
+ *
+ * ```ts
+ * // In an app, the file is shop.sqlite in the data directory.
+ * const shop = sqlite('shop', {
+ *   schema: 'create table if not exists stock (sku text primary key not null, units integer not null)',
+ * })
+ * ```
+ *
+ * The file is opened when the app or the coordinator starts.
  *
  * An app and a coordinator cannot share a file, because an app stores its commit decisions in its home, while a
  * coordinator stores them in the file itself. Throws 'option-invalid' or 'option-unknown' if the name or the options

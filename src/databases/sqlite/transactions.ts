@@ -33,8 +33,16 @@ export interface SqliteTransactionsOptions {
 
 export interface SqliteTransactions {
   /**
-   * Runs `run` in a transaction, and commits with `synchronous=FULL`. Rolls back if `run` or any of its statements
-   * fails.
+   * Runs `run` in a transaction, and commits with `synchronous=FULL`.
+   *
+   * ```ts
+   * await transact(async (database) => {
+   *   await database.addMany('stock', 'sku', [{ sku: 'tea', units: -1 }])
+   *   await database.insertMany('orders', [{ id, sku: 'tea', buyer: 'ann' }])
+   * })
+   * ```
+   *
+   * Rolls back if `run` or any of its statements fails.
    *
    * A call from inside another transaction of this object runs after that outer transaction. The nested call rejects
    * with 'transaction-nested' if the outer transaction is still open after `timeoutMs`, whether or not the call is
@@ -53,7 +61,19 @@ export interface SqliteTransactions {
 /** `timeoutMs` does not apply to the wait for earlier transactions, because handlers may run for a long time. */
 const queueWaitMsMax = 600_000
 
-/** Opens a SQLite file for running transactions. Throws 'data-unreadable' or 'sql-failed' if the file cannot be opened or set up. */
+/**
+ * Opens a SQLite file for running transactions.
+ *
+ * ```ts
+ * const { transact } = sqliteTransactions({
+ *   file: './data/shop.sqlite',
+ *   schema: 'create table if not exists stock (sku text primary key not null, units integer not null)',
+ * })
+ * await transact((database) => database.insertMany('stock', [{ sku: 'tea', units: 5 }]))
+ * ```
+ *
+ * Throws 'data-unreadable' or 'sql-failed' if the file cannot be opened or set up.
+ */
 export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTransactions {
   checkNames('sqliteTransactions', options, ['file', 'schema', 'timeoutMs'])
   const { file, schema, timeoutMs = 5_000 } = options

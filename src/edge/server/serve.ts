@@ -44,7 +44,16 @@ import { FastPath } from '../fast-path/fast-path.ts'
 export interface CreateServerOptions extends ServerOptions {
   /** A pino logger or a compatible logger. Default: JSON lines on standard output, at the level `logLevel`. */
   readonly logger?: FastifyBaseLogger | undefined
-  /** Called before the server listens, to register additional routes or hooks, such as operator routes or authentication hooks. */
+  /**
+   * Called before the server listens, to register additional routes or hooks, such as operator routes or authentication
+   * hooks.
+   *
+   * ```ts
+   * register(fastify) {
+   *   fastify.get('/version', async () => ({ version: process.env.APP_VERSION }))
+   * },
+   * ```
+   */
   readonly register?: ((fastify: FastifyInstance, link: Link) => void) | undefined
   /**
    * The console is at /console/ on the operations port. Without that port, or if this option is true or an object, it
@@ -80,7 +89,18 @@ interface BuiltServer {
   readonly edge: Promise<Edge>
 }
 
-/** Creates a Fastify instance with the app's routes. The instance is not listening yet, and it neither starts nor stops the app. */
+/**
+ * Creates a Fastify instance with the app's routes.
+ *
+ * ```ts
+ * const server = createServer(app)
+ * server.addHook('onClose', () => app.stop())
+ * await app.start()
+ * await server.listen({ port: 8080 })
+ * ```
+ *
+ * The instance is not listening yet, and it neither starts nor stops the app.
+ */
 export function createServer(app: App, options: CreateServerOptions = {}): FastifyInstance {
   const { fastify, served } = build(app, options)
   onListening(fastify.server, (url) => served.listens(url))
@@ -151,9 +171,17 @@ function build(
 }
 
 /**
- * Serves the app over HTTP. Starts listening, starts the app if it is not running yet, and resolves when the app
- * accepts commands. Throws 'option-unknown', 'option-invalid', 'listen-failed', or any error from starting the app.
- * Throws 'app-invalid' if the app has failed or was stopped.
+ * Serves the app over HTTP.
+ *
+ * ```ts
+ * const server = await serve(app, { port: 8080 })
+ * closeOnSignals(server)
+ * console.log(server.url)
+ * ```
+ *
+ * Starts listening, starts the app if it is not running yet, and resolves when the app accepts commands. Throws
+ * 'option-unknown', 'option-invalid', 'listen-failed', or any error from starting the app. Throws 'app-invalid' if the
+ * app has failed or was stopped.
  */
 export function serve(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
   return serveWith(app, options, { hasFastPath: false })

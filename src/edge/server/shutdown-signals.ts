@@ -6,9 +6,17 @@ import { createIdleSweeper } from './connections.ts'
 import type { RunningServer } from './serve.ts'
 
 /**
- * Closes the server and exits the process on SIGTERM or SIGINT. The exit code is 0 if the server closed cleanly, and 1
- * otherwise. A second signal exits immediately. For a Fastify server or a NestJS application, each connection is closed
- * as soon as its response has been sent. Returns a function that removes the signal handlers.
+ * Closes the server and exits the process on SIGTERM or SIGINT.
+ *
+ * ```ts
+ * const server = await serve(app, { port: 8080 })
+ * // The requests in flight finish before the process exits.
+ * closeOnSignals(server)
+ * ```
+ *
+ * The exit code is 0 if the server closed cleanly, and 1 otherwise. A second signal exits immediately. For a Fastify
+ * server or a NestJS application, each connection is closed as soon as its response has been sent. Returns a function
+ * that removes the signal handlers.
  */
 export function closeOnSignals(server: Pick<RunningServer, 'close'>, exit: (code: number) => void = process.exit): () => void {
   const [lifetime, raw] = [new Lifetime(), rawServerOf(server)]

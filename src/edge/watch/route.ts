@@ -25,7 +25,18 @@ const singleValued = new Set(['authorization', 'proxy-authorization', 'host', 'r
 
 const checks = new WeakMap<object, Deferred<QueryMessage>>()
 
-/** Returns true if Headrace has repeated this request to check the access of a live query. A rate limiter should not count it. */
+/**
+ * Returns true if Headrace has repeated this request to check the access of a live query.
+ *
+ * ```ts
+ * server.addHook('onRequest', async (request, reply) => {
+ *   if (isAccessCheck(request)) return
+ *   if (isOverLimit(request.ip)) return reply.code(429).send()
+ * })
+ * ```
+ *
+ * A rate limiter should not count it.
+ */
 export function isAccessCheck(request: { readonly raw: object }): boolean {
   return checks.has(request.raw)
 }

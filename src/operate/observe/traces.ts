@@ -38,8 +38,15 @@ import { errorMessage } from '../../std/errors/thrown-values.ts'
 const messageCharactersMax = 300
 
 /**
- * Creates spans for all commands that this process sends or applies, using the registered tracer provider. Returns a
- * function that stops the tracing.
+ * Creates spans for all commands that this process sends or applies, using the registered tracer provider.
+ *
+ * ```ts
+ * // Load this file into every process.
+ * trace.setGlobalTracerProvider(tracerProvider)
+ * traceCommands()
+ * ```
+ *
+ * Returns a function that stops the tracing.
  */
 export function traceCommands(): () => void {
   const tracer = trace.getTracer('headrace')

@@ -41,9 +41,18 @@ export interface TestAppOptions {
    */
   readonly servers?: { readonly postgres?: string | undefined; readonly mysql?: string | undefined } | undefined
   /**
-   * Creates your tables in a scratch database, for example with your ORM's migrations. It receives the URL of the empty
-   * database, and the name that the app gives to that database. Headrace's tables and the `schema` are created
-   * afterwards. It is not called for SQLite files.
+   * Creates your tables in a scratch database, for example with your ORM's migrations.
+   *
+   * ```ts
+   * async migrate(url) {
+   *   const pool = new pg.Pool({ connectionString: url })
+   *   await pool.query('create table stock (sku text primary key, units integer not null)')
+   *   await pool.end()
+   * },
+   * ```
+   *
+   * It receives the URL of the empty database, and the name that the app gives to that database. Headrace's tables and
+   * the `schema` are created afterwards. It is not called for SQLite files.
    */
   readonly migrate?: ((url: string, name: string) => unknown) | undefined
   /**
@@ -64,19 +73,46 @@ export interface TestApp extends App {
   /** The events that committed commands have emitted, in commit order. */
   readonly events: readonly TestEvent[]
   /**
-   * Returns one of the app's databases, so that the test can read and insert rows. Each call on the database runs in a
-   * separate transaction. If each partition has its own file or shard, `routingValue` selects the partition. Throws
-   * 'option-invalid' if that value is missing, and 'stopping' after `stop()`.
+   * Returns one of the app's databases, so that the test can read and insert rows.
+   *
+   * ```ts
+   * const database = testApp.database(shop)
+   * await database.insertMany('stock', [{ sku: 'tea', units: 5 }])
+   * await testApp.submit(buy, { sku: 'tea', buyer: 'ann', units: 2 })
+   * assert.deepEqual(await database.sql`select units from stock`, [{ units: 3 }])
+   * ```
+   *
+   * Each call on the database runs in a separate transaction. If each partition has its own file or shard,
+   * `routingValue` selects the partition. Throws 'option-invalid' if that value is missing, and 'stopping' after
+   * `stop()`.
    */
   database(handle: DatabaseHandle, options?: { readonly routingValue?: string | number | boolean | undefined }): Database
   /**
-   * Moves the app's clock forward by `ms` milliseconds. The clock stops at each time at which a follow-up, a retry of
-   * `perform` or a schedule is due, until that work and everything that it sends without a delay has finished. So
-   * `advance(0)` waits for the follow-ups that are due now. The timeout of a running `perform` passes in real time.
-   * Throws 'option-invalid', 'stopping' or 'cancel-missed'.
+   * Moves the app's clock forward by `ms` milliseconds.
+   *
+   * ```ts
+   * await testApp.submit(buy, { sku: 'tea', buyer: 'ann', units: 2 }) // sends `expire` in ten minutes
+   * await testApp.advance(600_000)
+   * assert.equal(testApp.outcomes.at(-1)?.command, 'order.expire')
+   * ```
+   *
+   * The clock stops at each time at which a follow-up, a retry of `perform` or a schedule is due, until that work and
+   * everything that it sends without a delay has finished. So `advance(0)` waits for the follow-ups that are due now.
+   * The timeout of a running `perform` passes in real time. Throws 'option-invalid', 'stopping' or 'cancel-missed'.
    */
   advance(ms: number): Promise<void>
-  /** Replaces the `perform` of a command in this test app, so that the test calls no outside service. Throws 'app-invalid'. */
+  /**
+   * Replaces the `perform` of a command in this test app, so that the test calls no outside service.
+   *
+   * ```ts
+   * testApp.replacePerform(charge, ({ attempt }) => {
+   *   if (attempt === 1) throw new Error('The payment service is down.')
+   *   return { paid: true }
+   * })
+   * ```
+   *
+   * Throws 'app-invalid'.
+   */
   replacePerform<Name extends string, Input, Output, Result, Code extends string, Performed>(
     command: Command<Name, Input, Output, Result, Code> & InternalCommand<Performed>,
     perform: NoInfer<Perform<Output, Performed>>,
@@ -89,7 +125,19 @@ export interface TestApp extends App {
 const retryMs = 1
 
 /**
- * Starts a copy of the app for one test. The original app is not modified, and its databases are not touched.
+ * Starts a copy of the app for one test.
+ *
+ * ```ts
+ * const testApp = await createTestApp(app)
+ * try {
+ *   const outcome = await testApp.submit(buy, { sku: 'tea', buyer: 'ann', units: 2 })
+ *   assert.equal(outcome.status, 'rejected') // the databases start empty
+ * } finally {
+ *   await testApp.stop()
+ * }
+ * ```
+ *
+ * The original app is not modified, and its databases are not touched.
  *
  * Throws 'option-unknown' for an unknown option. Throws 'option-invalid' if the app has a server database, and neither
  * `servers` nor `onSqlite` says where to run it. Throws 'engine-unavailable' if a server is unreachable, and

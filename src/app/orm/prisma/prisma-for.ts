@@ -36,11 +36,20 @@ const engines = {
 const majorVersionMin = 7
 
 /**
- * Sets up Prisma for a database. Call the result with the database that a handler or a query receives, to get a Prisma
- * client whose statements belong to that handler's transaction. `createClient` is called once, when the app starts.
+ * Sets up Prisma for a database.
  *
- *   const orm = prismaFor(shop, (adapter) => new PrismaClient({ adapter }))
- *   run: ({ databases }) => orm(databases.shop).order.create(…)
+ * ```ts
+ * const orm = prismaFor(shop, (adapter) => new PrismaClient({ adapter }))
+ *
+ * const soldOut = query('stock.sold-out', {
+ *   input: z.object({}),
+ *   databases: { shop },
+ *   load: (_, { shop }) => orm(shop).stock.findMany({ where: { units: 0 } }),
+ * })
+ * ```
+ *
+ * Call the result with the database that a handler or a query receives, to get a Prisma client whose statements belong
+ * to that handler's transaction. `createClient` is called once, when the app starts.
  */
 export function prismaFor<Client extends { $transaction: unknown }>(
   handle: DatabaseHandle,

@@ -29,9 +29,14 @@ export class Cached<T> {
 }
 
 /**
- * Attaches a version, a TTL or tags to the value that a load function returns:
+ * Attaches a version, a TTL or tags to the value that a load function returns.
  *
- *     return cached(post, { version: post.position, tags: [`author:${post.author}`] })
+ * ```ts
+ * const product = await cache.get('product:tea', async () => {
+ *   const row = await readProduct('tea')
+ *   return cached(row, { version: row.version, tags: [`brand:${row.brand}`] })
+ * })
+ * ```
  *
  * Throws 'option-invalid', 'option-unknown' or 'cache-key-invalid'.
  */
@@ -39,6 +44,15 @@ export function cached<T>(value: T, about: About): Cached<T> {
   return new Cached(value, checkLoadMetadata(about))
 }
 
+/**
+ * Loads the value of a key that the cache lacks.
+ *
+ * ```ts
+ * const product = await cache.get('product:tea', ({ signal }) => {
+ *   return readProduct('tea', { signal })
+ * })
+ * ```
+ */
 export type Load<T> = (context: LoadContext) => Promise<T | Cached<T>> | T | Cached<T>
 
 export interface LoadManyContext {
@@ -48,7 +62,18 @@ export interface LoadManyContext {
   readonly signal: AbortSignal
 }
 
-/** Loads several keys in one call. A key that is missing from the returned map is treated as nonexistent. */
+/**
+ * Loads several keys in one call.
+ *
+ * ```ts
+ * const products = await cache.getMany(['tea', 'cup'], async (skus) => {
+ *   const rows = await readProducts(skus)
+ *   return new Map(rows.map((row) => [row.sku, row]))
+ * })
+ * ```
+ *
+ * A key that is missing from the returned map is treated as nonexistent.
+ */
 export type LoadMany<T> = (
   keys: readonly string[],
   context: LoadManyContext,

@@ -54,7 +54,16 @@ interface LeaseStep {
   readonly holder: string
 }
 
-/** Creates the shared cache tier on Memcached: `createCache({ store: memcachedCache({ url }) })`. */
+/**
+ * Creates the shared cache tier on Memcached.
+ *
+ * ```ts
+ * const cache = createCache({
+ *   store: memcachedCache({ url: process.env.MEMCACHED_URL }),
+ *   l1TtlMsWithoutBus: 500, // how long other processes may serve an invalidated value
+ * })
+ * ```
+ */
 export function memcachedCache(options: MemcachedOptions = {}): CacheStore {
   return new MemcachedCacheStore(options)
 }

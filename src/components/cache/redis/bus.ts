@@ -59,7 +59,15 @@ interface Trust {
 
 const changesPerMessageMax = 1_000
 
-/** Creates the cache's invalidation bus on Redis: `createCache({ bus: redisCacheBus({ url }) })`. */
+/**
+ * Creates the cache's invalidation bus on Redis.
+ *
+ * ```ts
+ * // Each process has its own values, and an invalidation reaches all processes.
+ * const cache = createCache({ bus: redisCacheBus({ url: process.env.REDIS_URL }) })
+ * await cache.invalidate('price:tea')
+ * ```
+ */
 export function redisCacheBus(options: RedisCacheBusOptions = {}): CacheBus {
   return new RedisCacheBus(options)
 }

@@ -50,7 +50,16 @@ const fillResults: readonly FillAnswer[] = ['stored', 'below-floor', 'superseded
 /** A client with the `stringNumbers` option returns numbers as strings. */
 const numbersOf = (reply: unknown, count: number): number[] => (reply as unknown[]).slice(0, count).map(Number)
 
-/** Creates the shared cache tier on Redis: `createCache({ store: redisCache({ url }) })`. */
+/**
+ * Creates the shared cache tier on Redis.
+ *
+ * ```ts
+ * const cache = createCache({
+ *   store: redisCache({ url: process.env.REDIS_URL }),
+ *   bus: redisCacheBus({ url: process.env.REDIS_URL }),
+ * })
+ * ```
+ */
 export function redisCache(options: RedisCacheOptions = {}): CacheStore {
   return new RedisCacheStore(options)
 }

@@ -41,7 +41,15 @@ const boundTable = {
 
 type Counts = Pick<LockState, 'lastSerial' | 'breaks'>
 
-/** Creates a lock engine for etcd: `createLocks(etcdLocks({ url }))`. */
+/**
+ * Creates a lock engine for etcd.
+ *
+ * ```ts
+ * const locks = createLocks(etcdLocks({ url: 'etcd://10.0.0.1:2379,10.0.0.2:2379,10.0.0.3:2379' }))
+ * await locks.using('report', () => sendReport())
+ * await locks.close()
+ * ```
+ */
 export function etcdLocks(options: EtcdLocksOptions = {}): LockEngine {
   return new EtcdLockEngine(options)
 }

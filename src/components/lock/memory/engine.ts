@@ -207,7 +207,15 @@ export class MemoryLockStore {
 
 const clientOf = (id: string): string => id.slice(0, id.lastIndexOf('/'))
 
-/** Creates an in-memory lock engine: `createLocks(memoryLocks())`. */
+/**
+ * Creates an in-memory lock engine.
+ *
+ * ```ts
+ * const locks = createLocks(memoryLocks())
+ * await locks.using('report', () => sendReport())
+ * await locks.close()
+ * ```
+ */
 export function memoryLocks(options: MemoryLocksOptions = {}): LockEngine {
   checkNames('memoryLocks', options, ['store', 'waitersMax'])
   const { store = new MemoryLockStore(), waitersMax = 10_000 } = options

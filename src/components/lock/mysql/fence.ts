@@ -33,9 +33,22 @@ const raiseTokenSql =
   'INSERT INTO headrace_fence (resource, token) VALUES (?, ?) ON DUPLICATE KEY UPDATE token = LAST_INSERT_ID(GREATEST(token, VALUES(token)))'
 
 /**
- * Checks the lease's fencing tokens in the current transaction of `connection`. Call this function after BEGIN, and
- * before the transaction reads anything. Outside a transaction, the fence would protect nothing, so the call throws
- * 'sql-failed'.
+ * Checks the lease's fencing tokens in the current transaction of `connection`.
+ *
+ * ```ts
+ * await connection.beginTransaction()
+ * try {
+ *   await mysqlFence(connection, lease)
+ *   await connection.query(`update stock set units = 10 where sku = 'tea'`)
+ *   await connection.commit()
+ * } catch (error) {
+ *   await connection.rollback()
+ *   throw error
+ * }
+ * ```
+ *
+ * Call this function after BEGIN, and before the transaction reads anything. Outside a transaction, the fence would
+ * protect nothing, so the call throws 'sql-failed'.
  *
  * Throws `FencedError` if a token is older than one that this database has seen. You must then roll back and write
  * nothing.
@@ -61,8 +74,16 @@ export async function mysqlFence(connection: MysqlFenceConnection, lease: Fencea
 }
 
 /**
- * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits. If the check or `run` throws,
- * rolls back and rejects with that error.
+ * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits.
+ *
+ * ```ts
+ * await using lease = await locks.acquire('sku:tea')
+ * await mysqlFenced(mysqlPool, lease, async (connection) => {
+ *   await connection.query(`update stock set units = 10 where sku = 'tea'`)
+ * })
+ * ```
+ *
+ * If the check or `run` throws, rolls back and rejects with that error.
  *
  * Throws 'transaction-closed' if the transaction ended before its commit, either because `run` caught a deadlock error
  * or because a statement in `run` committed. Throws 'transaction-unknown' if the connection is lost during the commit.

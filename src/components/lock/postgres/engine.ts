@@ -106,7 +106,15 @@ const renewalWaitMs = 100
 /** Listing the characters of a multibyte encoding, which happens once per process, may take longer than `timeoutMs`. */
 const encodingTimeoutMs = 10_000
 
-/** Creates a lock engine for PostgreSQL: `createLocks(postgresLocks({ url }))`. */
+/**
+ * Creates a lock engine for PostgreSQL.
+ *
+ * ```ts
+ * const locks = createLocks(postgresLocks({ url: process.env.DATABASE_URL }))
+ * await locks.using('report', () => sendReport())
+ * await locks.close()
+ * ```
+ */
 export function postgresLocks(options: PostgresLocksOptions): LockEngine {
   return new PostgresLockEngine(options)
 }

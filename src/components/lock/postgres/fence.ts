@@ -51,8 +51,21 @@ const noTransactionError = (): HeadraceError =>
   new HeadraceError('sql-failed', 'The fence must run inside a transaction: send BEGIN first, and pass that client, not the pool.')
 
 /**
- * Checks the lease's fencing tokens in the current transaction of `client`. Call this function before the transaction
- * reads anything.
+ * Checks the lease's fencing tokens in the current transaction of `client`.
+ *
+ * ```ts
+ * await pgClient.query('begin')
+ * try {
+ *   await postgresFence(pgClient, lease)
+ *   await pgClient.query(`update stock set units = 10 where sku = 'tea'`)
+ *   await pgClient.query('commit')
+ * } catch (error) {
+ *   await pgClient.query('rollback')
+ *   throw error
+ * }
+ * ```
+ *
+ * Call this function before the transaction reads anything.
  *
  * Throws `FencedError` if a token is older than one that this database has seen. You must then roll back and write
  * nothing.
@@ -89,8 +102,16 @@ const isOutsideTransaction = (client: object): boolean =>
   (client as { getTransactionStatus?: () => string }).getTransactionStatus?.() === 'I'
 
 /**
- * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits. If the check or `run` throws,
- * rolls back and rejects with that error.
+ * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits.
+ *
+ * ```ts
+ * await using lease = await locks.acquire('sku:tea')
+ * await postgresFenced(pool, lease, async (client) => {
+ *   await client.query(`update stock set units = 10 where sku = 'tea'`)
+ * })
+ * ```
+ *
+ * If the check or `run` throws, rolls back and rejects with that error.
  *
  * Throws 'sql-failed' if a statement in `run` failed and `run` caught the error. Nothing is written in that case.
  * Throws 'transaction-closed' if `run` ended the transaction itself. Any later statements of `run` are refused. Throws

@@ -73,8 +73,16 @@ function versionRecord(s: string): VersionRecord {
 }
 
 /**
- * Returns a SQL script that creates the tables and functions for locks. The script is idempotent, and upgrades older
- * tables. The schema name may contain only letters, digits, underscores, hyphens and spaces.
+ * Returns a SQL script that creates the tables and functions for locks.
+ *
+ * ```ts
+ * await pool.query(postgresLocksSql()) // in a migration
+ *
+ * const locks = createLocks(postgresLocks({ pool, setUp: false }))
+ * ```
+ *
+ * The script is idempotent, and upgrades older tables. The schema name may contain only letters, digits, underscores,
+ * hyphens and spaces.
  */
 export function postgresLocksSql(schema = 'public'): string {
   return guardedScript(sharedLocks, schema, postgresScript(lockTables(schema), stepLocks.locks))

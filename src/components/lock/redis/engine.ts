@@ -47,7 +47,15 @@ export interface RedisLocksOptions extends RedisConnectionOptions {
 const scanKeys = 1_000
 const concurrentReadsMax = 200
 
-/** Creates a lock engine for Redis: `createLocks(redisLocks({ url }))`. */
+/**
+ * Creates a lock engine for Redis.
+ *
+ * ```ts
+ * const locks = createLocks(redisLocks({ url: process.env.REDIS_URL }))
+ * await locks.using('report', () => sendReport())
+ * await locks.close()
+ * ```
+ */
 export function redisLocks(options: RedisLocksOptions = {}): LockEngine {
   return new RedisLockEngine(options)
 }

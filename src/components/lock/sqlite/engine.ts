@@ -82,7 +82,17 @@ interface Push {
   readonly releaseIfUndelivered: boolean
 }
 
-/** Creates a lock engine for a SQLite file: `createLocks(sqliteLocks({ file }))`. Works on Linux and macOS. */
+/**
+ * Creates a lock engine for a SQLite file.
+ *
+ * ```ts
+ * const locks = createLocks(sqliteLocks({ file: './data/locks.sqlite' }))
+ * await locks.using('report', () => sendReport())
+ * await locks.close()
+ * ```
+ *
+ * Works on Linux and macOS.
+ */
 export function sqliteLocks(options: SqliteLocksOptions): LockEngine {
   return new SqliteLockEngine(options)
 }

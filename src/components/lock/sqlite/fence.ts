@@ -33,7 +33,21 @@ const raiseTokenSql =
 const readTokenSql = 'select token from headrace_fence where resource = ?'
 
 /**
- * Checks the lease's fencing tokens in the open transaction. Call this function before the transaction reads anything.
+ * Checks the lease's fencing tokens in the open transaction.
+ *
+ * ```ts
+ * sqliteFile.exec('begin immediate')
+ * try {
+ *   sqliteFence(sqliteFile, lease)
+ *   sqliteFile.exec(`update stock set units = 10 where sku = 'tea'`)
+ *   sqliteFile.exec('commit')
+ * } catch (error) {
+ *   sqliteFile.exec('rollback')
+ *   throw error
+ * }
+ * ```
+ *
+ * Call this function before the transaction reads anything.
  *
  * Throws `FencedError` if a token is older than one that this database has seen. You must then roll back and write
  * nothing.
@@ -54,11 +68,19 @@ export function sqliteFence(database: SqliteFenceDatabase, lease: Fenceable): vo
 }
 
 /**
- * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits. If the check or `run` throws,
- * rolls back and rethrows that error.
+ * Begins a transaction, checks the lease's fencing tokens, calls `run`, and commits.
  *
- * Throws 'transaction-closed' if the transaction ended before its commit. For example, this happens if an
- * `insert or rollback` fails and `run` catches the error.
+ * ```ts
+ * await using lease = await locks.acquire('sku:tea')
+ * sqliteFenced(sqliteFile, lease, (database) => {
+ *   database.exec(`update stock set units = 10 where sku = 'tea'`)
+ * })
+ * ```
+ *
+ * If the check or `run` throws, rolls back and rethrows that error.
+ *
+ * Throws 'transaction-closed' if the transaction ended before its commit. For example, this happens if an `insert or
+ * rollback` fails and `run` catches the error.
  */
 export function sqliteFenced<T, Database extends SqliteFenceDatabase>(
   database: Database,

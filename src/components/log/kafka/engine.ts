@@ -10,8 +10,18 @@ import { KafkaWriter } from './writer.ts'
 export const kafkaLogCapabilities: LogCapabilities = Object.freeze({ positions: true, receipts: true })
 
 /**
- * Creates a log engine that reads commands from Kafka and publishes events to Kafka. Pass it as the `queue` option of
- * an app, or of the app's events. The engine connects when the app starts.
+ * Creates a log engine that reads commands from Kafka and publishes events to Kafka.
+ *
+ * ```ts
+ * const app = defineApp({
+ *   name: 'shop',
+ *   commands: [buy, charge, expire],
+ *   queue: kafkaLog({ url: process.env.KAFKA_URL }),
+ *   events: { topics: { 'order.placed': {} } },
+ * })
+ * ```
+ *
+ * Pass it as the `queue` option of an app, or of the app's events. The engine connects when the app starts.
  *
  * Throws 'option-invalid' or 'option-unknown' for bad options.
  */

@@ -47,8 +47,18 @@ const limitTable = {
 const optionNames = ['topics', 'group', 'invisibleMs', 'passGap', 'timeoutMs']
 
 /**
- * Creates a log engine that reads commands from RocketMQ 5 and publishes events to it. Pass it as the `queue` option of
- * an app, or of the app's events. The engine connects when the app starts.
+ * Creates a log engine that reads commands from RocketMQ 5 and publishes events to it.
+ *
+ * ```ts
+ * const app = defineApp({
+ *   name: 'shop',
+ *   commands: [buy, charge, expire],
+ *   queue: rocketmqLog({ url: 'rocketmq://127.0.0.1:8081' }),
+ *   events: { topics: { 'order.placed': {} } },
+ * })
+ * ```
+ *
+ * Pass it as the `queue` option of an app, or of the app's events. The engine connects when the app starts.
  *
  * Throws 'option-invalid' or 'option-unknown' for bad options.
  */

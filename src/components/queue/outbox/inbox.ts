@@ -39,7 +39,18 @@ import type { Delivery } from '../message.ts'
 import { scriptsOf } from '../../../connections/migration-scripts.ts'
 import { inboxTables } from '../../../connections/user-tables/inbox-outbox.ts'
 
-/** Calls `run` in a database transaction, and commits. If `run` throws, rolls back and rejects. */
+/**
+ * Calls `run` in a database transaction, and commits.
+ *
+ * ```ts
+ * const inbox = createInbox({
+ *   engine: 'postgres',
+ *   transact: (run) => coordinator.transaction({ databases: { wallet } }, (tx) => run(tx.databases.wallet)),
+ * })
+ * ```
+ *
+ * If `run` throws, rolls back and rejects.
+ */
 export type Transact = <T>(run: (database: Database) => Promise<T>) => Promise<T>
 
 export type InboxEngine = 'sqlite' | 'postgres' | 'mysql'
@@ -57,13 +68,30 @@ export interface InboxOptions {
 
 export interface Inbox {
   /**
-   * Wraps a handler for `consumer.run` so that each message takes effect exactly once. The handler must make its
-   * changes through the `database` argument, which is the inbox's transaction.
+   * Wraps a handler for `consumer.run` so that each message takes effect exactly once.
+   *
+   * ```ts
+   * const restock = inbox.once<{ sku: string; units: number }>(async ({ value }, database) => {
+   *   await database.addMany('stock', 'sku', [{ sku: value.sku, units: value.units }])
+   * })
+   * await queue.consumer.run('deliveries', restock)
+   * ```
+   *
+   * The handler must make its changes through the `database` argument, which is the inbox's transaction.
    */
   once<T>(handler: (delivery: Delivery<T>, database: Database) => unknown): (delivery: Delivery<T>) => Promise<unknown>
   /**
-   * Like `once`, but for `consumer.runBatch`. The handler receives only the deliveries that have not been handled yet.
-   * It is not called if there are none.
+   * Like `once`, but for `consumer.runBatch`.
+   *
+   * ```ts
+   * const restock = inbox.onceBatch<{ sku: string; units: number }>(async (deliveries, database) => {
+   *   const rows = deliveries.map(({ value: { sku, units } }) => ({ sku, units }))
+   *   await database.addMany('stock', 'sku', rows)
+   * })
+   * await queue.consumer.runBatch('deliveries', restock, { batch: 100 })
+   * ```
+   *
+   * The handler receives only the deliveries that have not been handled yet. It is not called if there are none.
    */
   onceBatch<T>(
     handler: (deliveries: readonly Delivery<T>[], database: Database) => unknown,
@@ -95,7 +123,21 @@ const sharedLock: Readonly<Record<InboxEngine, string>> = {
 /** The SQL script that creates the inbox tables, for each database type. Run it in a migration. The script is idempotent. */
 export const inboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(inboxTables)
 
-/** Creates an inbox, which lets each message change a database exactly once. Throws 'option-invalid' and 'option-unknown'. */
+/**
+ * Creates an inbox, which lets each message change a database exactly once.
+ *
+ * ```ts
+ * const { transact } = sqliteTransactions({ file: './data/shop.sqlite', schema: inboxSchema.sqlite })
+ * const inbox = createInbox({ engine: 'sqlite', transact })
+ *
+ * await queue.consumer.run<{ sku: string; units: number }>(
+ *   'deliveries',
+ *   inbox.once(({ value }, database) => database.addMany('stock', 'sku', [{ sku: value.sku, units: value.units }])),
+ * )
+ * ```
+ *
+ * Throws 'option-invalid' and 'option-unknown'.
+ */
 export function createInbox(options: InboxOptions): Inbox {
   return new MessageInbox(options)
 }

@@ -68,8 +68,16 @@ const listMax = 1_000
 export const outboxSchema: Readonly<Record<InboxEngine, string>> = scriptsOf(outboxTables)
 
 /**
- * Writes messages to the outbox in the transaction of `database`, and returns their ids. Throws 'message-invalid' and
- * 'message-too-large'.
+ * Writes messages to the outbox in the transaction of `database`, and returns their ids.
+ *
+ * ```ts
+ * await transact(async (database) => {
+ *   await database.updateMany('orders', 'id', [{ id, state: 'paid' }])
+ *   await addToOutbox(database, [{ topic: 'order.paid', key: id, message: { id } }])
+ * })
+ * ```
+ *
+ * Throws 'message-invalid' and 'message-too-large'.
  */
 export async function addToOutbox(
   database: Database,
@@ -88,8 +96,16 @@ export async function addToOutbox(
 }
 
 /**
- * Starts a relay that publishes the messages in the outbox until the relay is closed. Start a relay in every process.
- * Only one relay is active at a time, and another takes over if the active relay dies.
+ * Starts a relay that publishes the messages in the outbox until the relay is closed.
+ *
+ * ```ts
+ * const { transact } = sqliteTransactions({ file: './data/shop.sqlite', schema: outboxSchema.sqlite })
+ * const relay = startOutboxRelay({ engine: queue.engine, transact })
+ *
+ * process.once('SIGTERM', () => relay.close())
+ * ```
+ *
+ * Start a relay in every process. Only one relay is active at a time, and another takes over if the active relay dies.
  */
 export function startOutboxRelay(options: RelayOptions): OutboxRelay {
   return new OutboxRelay(options)

@@ -81,8 +81,15 @@ interface TopicInfo {
 const optionNames = ['url', 'pooler', 'headraceSchema', 'schema', 'setUp', 'timeoutMs', 'connectionsMax']
 
 /**
- * Creates a queue engine that stores messages in PostgreSQL: `createQueue({ engine: postgresQueue({ url }) })`. Throws
- * 'option-invalid' and 'option-unknown'.
+ * Creates a queue engine that stores messages in PostgreSQL.
+ *
+ * ```ts
+ * const queue = createQueue({ engine: postgresQueue({ url: process.env.QUEUE_URL }) })
+ * await queue.declare('orders')
+ * await queue.producer.publish('orders', { sku: 'tea' })
+ * ```
+ *
+ * Throws 'option-invalid' and 'option-unknown'.
  */
 export function postgresQueue(options: PostgresQueueOptions): QueueEngine {
   checkNames('postgresQueue', options, optionNames)

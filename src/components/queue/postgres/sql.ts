@@ -65,8 +65,15 @@ insert into ${meta} (version) select 0 where not exists (select from ${meta}); u
 }
 
 /**
- * Returns an idempotent SQL script that creates the queue's tables and functions, and upgrades older tables. The schema
- * name may contain only letters, digits, underscores, hyphens and spaces.
+ * Returns an idempotent SQL script that creates the queue's tables and functions, and upgrades older tables.
+ *
+ * ```ts
+ * await pool.query(postgresQueueSql()) // in a migration
+ *
+ * const queue = createQueue({ engine: postgresQueue({ url: process.env.QUEUE_URL, setUp: false }) })
+ * ```
+ *
+ * The schema name may contain only letters, digits, underscores, hyphens and spaces.
  */
 export function postgresQueueSql(schema = 'public'): string {
   return guardedScript(sharedQueueTables, schema, postgresScript(queueTables(schema), stepLocks.queue))

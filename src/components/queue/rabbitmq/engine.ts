@@ -70,8 +70,15 @@ export interface RabbitmqQueueEngine extends QueueEngine {
 }
 
 /**
- * Creates a queue engine that stores messages in RabbitMQ: `createQueue({ engine: rabbitmqQueue({ url }) })`. The
- * engine connects on first use. Throws 'option-invalid' and 'option-unknown'.
+ * Creates a queue engine that stores messages in RabbitMQ.
+ *
+ * ```ts
+ * const queue = createQueue({ engine: rabbitmqQueue({ url: process.env.AMQP_URL }) })
+ * await queue.declare('orders', { partitions: 4 })
+ * await queue.producer.publish('orders', { sku: 'tea' })
+ * ```
+ *
+ * The engine connects on first use. Throws 'option-invalid' and 'option-unknown'.
  */
 export function rabbitmqQueue(options: RabbitmqQueueOptions = {}): RabbitmqQueueEngine {
   return new RabbitQueueEngine(options)

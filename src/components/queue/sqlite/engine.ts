@@ -62,7 +62,15 @@ export const sqliteQueueCapabilities: QueueCapabilities = withOldCapabilities({
 
 const groupCallsMax = 4_096
 
-/** Creates a message queue engine that stores its messages in a SQLite file: `createQueue({ engine: sqliteQueue({ file }) })`. */
+/**
+ * Creates a message queue engine that stores its messages in a SQLite file.
+ *
+ * ```ts
+ * const queue = createQueue({ engine: sqliteQueue({ file: './data/queue.sqlite' }) })
+ * await queue.declare('orders')
+ * await queue.producer.publish('orders', { sku: 'tea' })
+ * ```
+ */
 export function sqliteQueue(options: SqliteQueueOptions): QueueEngine {
   return new SqliteQueueEngine(options)
 }

@@ -1,13 +1,6 @@
 /**
  * Runs transactions that span several databases and commit in all of them or in none.
  *
- *   const coordinator = await createCoordinator({ deployment: 'shop', databases: [stock, wallet] })
- *   const left = await coordinator.transaction({ databases: { stock, wallet } }, async ({ databases }) => {
- *     await databases.stock.addMany('item', 'sku', [{ sku: 'a', left: -1 }])
- *     await databases.wallet.addMany('account', 'name', [{ name: 'ann', balance: -5 }])
- *     return …
- *   })
- *
  * A coordinator also recovers the transactions that crashed processes of the same deployment left unfinished. Recovery
  * runs at startup, every `recoveryIntervalMs`, and as soon as a database becomes available again.
  */
@@ -70,7 +63,21 @@ const coordinatorOptionNames = [
 ]
 const beginOptionNames = ['databases', 'epochs', 'timeoutMs', 'statementTimeoutMs', 'lockTimeoutMs', 'signal', 'home']
 
-/** Creates a coordinator, connects to the databases and starts recovery. The databases do not have to be available yet. */
+/**
+ * Creates a coordinator, connects to the databases and starts recovery.
+ *
+ * ```ts
+ * await using coordinator = await createCoordinator({ deployment: 'shop', databases: [warehouse, wallet] })
+ *
+ * // Both changes commit, or neither does.
+ * await coordinator.transaction({ databases: { warehouse, wallet } }, async ({ databases }) => {
+ *   await databases.warehouse.addMany('stock', 'sku', [{ sku: 'tea', units: -1 }])
+ *   await databases.wallet.addMany('account', 'name', [{ name: 'ann', cents: -500 }])
+ * })
+ * ```
+ *
+ * The databases do not have to be available yet.
+ */
 export function createCoordinator(options: CoordinatorOptions): Promise<Coordinator> {
   return openCoordinator(options, { isOfApp: false })
 }

@@ -74,8 +74,17 @@ interface InsertResult {
 }
 
 /**
- * Creates a log that stores commit decisions in etcd. Example: `createCoordinator({ logs: [etcdDecisions('quorum', {
- * url })], home: 'quorum', … })`.
+ * Creates a log that stores commit decisions in etcd.
+ *
+ * ```ts
+ * await using quorum = etcdDecisions('quorum', { url: process.env.ETCD_URL })
+ * await using coordinator = await createCoordinator({
+ *   deployment: 'shop',
+ *   databases: [warehouse, wallet],
+ *   logs: [quorum],
+ *   home: 'quorum',
+ * })
+ * ```
  */
 export function etcdDecisions(name: string, options: EtcdDecisionsOptions = {}): EtcdDecisions {
   return new EtcdDecisionLog(name, options)

@@ -1,9 +1,6 @@
 /**
  * An HTTP client for services that take part in sagas, TCC and three-phase commit.
  *
- *   const http = createHttpClient({ allow: ['https://wallet.internal'] })
- *   await http.call({ url: 'https://wallet.internal/debit', body, gid, branch, operation, attempt, idempotencyKey })
- *
  * Invariants:
  * - Only the origins in `allow` are called, even if untrusted input was inserted into a URL.
  * - A redirect is refused, because it could lead to an origin that is not allowed.
@@ -128,8 +125,16 @@ const reservedHeaders: ReadonlySet<string> = new Set([
 ])
 
 /**
- * Creates an HTTP client for the services that take part in sagas, TCC and three-phase commit. Throws 'option-unknown'
- * or 'option-invalid' for bad options.
+ * Creates an HTTP client for the services that take part in sagas, TCC and three-phase commit.
+ *
+ * ```ts
+ * await using http = createHttpClient({
+ *   allow: ['https://wallet.internal'],
+ *   headers: { authorization: `Bearer ${process.env.WALLET_TOKEN}` },
+ * })
+ * ```
+ *
+ * Pass the client to `httpStep` or `httpParticipant`. Throws 'option-unknown' or 'option-invalid' for bad options.
  */
 export function createHttpClient(options: HttpClientOptions): HttpClient {
   checkNames('createHttpClient', options, ['allow', 'headers', ...Object.keys(limitTable)])

@@ -2,9 +2,6 @@
  * The barrier protects a service that receives the calls of sagas, TCC and three-phase commit. It makes calls harmless
  * that are duplicated, late or out of order, or that have nothing to undo.
  *
- *   await coordinator.transaction({ databases: { wallet } }, ({ databases }) =>
- *     barrier(databases.wallet, branchCall(request.headers), async () => { … change databases.wallet … }))
- *
  * Each call inserts a row into `saga_barrier`, in the same transaction as its changes. The row and the changes are
  * therefore committed together or not at all. With the TCC operations as an example:
  *
@@ -85,7 +82,18 @@ export const postgresBarrierSql = scripts.postgres
 export const mysqlBarrierSql = scripts.mysql
 export const sqliteBarrierSql = scripts.sqlite
 
-/** Reads the identity of a call from the request headers. Throws 'call-invalid' if a header is missing or invalid. */
+/**
+ * Reads the identity of a call from the request headers.
+ *
+ * ```ts
+ * server.post('/debit', async (request) => {
+ *   const { gid, branch, operation, attempt } = branchCall(request.headers)
+ *   request.log.info({ gid, branch, operation, attempt }, 'received a call')
+ * })
+ * ```
+ *
+ * Throws 'call-invalid' if a header is missing or invalid.
+ */
 export function branchCall(headers: Readonly<Record<string, string | readonly string[] | undefined>>): BranchCall {
   const readHeader = (name: string): string => {
     const header = headers[name]
@@ -109,9 +117,18 @@ export function branchCall(headers: Readonly<Record<string, string | readonly st
 }
 
 /**
- * Executes `run` at most once for a call from a saga, a TCC transaction or a three-phase commit. `run` executes in the
- * open transaction of `database`, and its result is stored as JSON. If `run` throws, you must roll back that
- * transaction. No record of the call then remains.
+ * Executes `run` at most once for a call from a saga, a TCC transaction or a three-phase commit.
+ *
+ * ```ts
+ * const call = branchCall(request.headers)
+ * const cents = call.operation === 'undo' ? 500 : -500
+ * const { outcome } = await transact((database) =>
+ *   barrier(database, call, () => database.addMany('account', 'name', [{ name: 'ann', cents }])),
+ * )
+ * ```
+ *
+ * `run` executes in the open transaction of `database`, and its result is stored as JSON. If `run` throws, you must
+ * roll back that transaction. No record of the call then remains.
  *
  * Throws 'call-late' or 'call-early' if the call is out of order, and 'result-invalid' if the result is not JSON of at
  * most 64 KiB.
@@ -136,7 +153,16 @@ export async function barrier<T>(database: Database, call: BranchCall, run: () =
 
 /**
  * Deletes the barrier's rows of the transactions whose last call arrived before the time `before`, in milliseconds
- * since the Unix epoch. Returns the number of deleted rows. Retain the rows for longer than any call can be delayed.
+ * since the Unix epoch.
+ *
+ * ```ts
+ * const monthAgo = Date.now() - 30 * 86_400_000
+ * let deleted: number
+ * do deleted = await transact((database) => pruneBarrier(database, monthAgo))
+ * while (deleted > 0)
+ * ```
+ *
+ * Returns the number of deleted rows. Retain the rows for longer than any call can be delayed.
  */
 export async function pruneBarrier(database: Database, before: number, limit = 1_000): Promise<number> {
   const found = await database.sql<{ gid: string }>`select gid from saga_barrier group by gid having max(at) < ${before} limit ${limit}`
@@ -237,7 +263,18 @@ export interface ReceiveOptions {
   readonly headers: Readonly<Record<string, string | readonly string[] | undefined>>
   /** Must run `use` in one database transaction, and roll that transaction back if `use` throws. */
   transaction<T>(use: (database: Database) => Promise<T>): Promise<T>
-  /** The handler for each operation. A handler throws `StepRefused` to refuse the call. */
+  /**
+   * The handler for each operation.
+   *
+   * ```ts
+   * handlers: {
+   *   do: (database) => database.addMany('account', 'name', [{ name: buyer, cents: -500 }]),
+   *   undo: (database) => database.addMany('account', 'name', [{ name: buyer, cents: 500 }]),
+   * },
+   * ```
+   *
+   * A handler throws `StepRefused` to refuse the call.
+   */
   readonly handlers: CallHandlers
 }
 
@@ -247,13 +284,24 @@ export interface CallReply {
 }
 
 /**
- * Handles one call from a saga, TCC transaction or three-phase commit in one database transaction. The call passes
- * through `barrier`. Returns the HTTP status and the JSON body for the response. Never throws.
+ * Handles one call from a saga, TCC transaction or three-phase commit in one database transaction.
  *
- *   server.post('/wallet', async (request, reply) => {
- *     const { status, body } = await receiveCall({ headers: request.headers, transaction, handlers: { try, confirm, cancel } })
- *     return reply.code(status).send(body)
+ * ```ts
+ * server.post<{ Body: { buyer: string } }>('/debit', async (request, reply) => {
+ *   const name = request.body.buyer
+ *   const { status, body } = await receiveCall({
+ *     headers: request.headers,
+ *     transaction: transact,
+ *     handlers: {
+ *       do: (database) => database.addMany('account', 'name', [{ name, cents: -500 }]),
+ *       undo: (database) => database.addMany('account', 'name', [{ name, cents: 500 }]),
+ *     },
  *   })
+ *   return reply.code(status).send(body)
+ * })
+ * ```
+ *
+ * The call passes through `barrier`. Returns the HTTP status and the JSON body for the response. Never throws.
  */
 export async function receiveCall(options: ReceiveOptions): Promise<CallReply> {
   try {

@@ -35,8 +35,21 @@ export interface HttpFinalStepOptions<Input, Results, Result> extends Optional<C
 }
 
 /**
- * Creates a saga step that calls an HTTP service. Example: `saga.step('wallet', httpStep(http, { do: ({ input }) => ({
- * url, body }), undo }))`.
+ * Creates a saga step that calls an HTTP service.
+ *
+ * ```ts
+ * const url = 'https://wallet.internal/debit'
+ * const checkout = defineSaga('checkout', {
+ *   input: z.object({ buyer: z.string() }),
+ *   steps: (saga) =>
+ *     saga.step('wallet', httpStep(http, {
+ *       do: ({ input }) => ({ url, body: input }),
+ *       undo: ({ input }) => ({ url, body: input }),
+ *     })),
+ * })
+ * ```
+ *
+ * Each function returns the request to send. The header `headrace-operation` tells the service which one it is.
  */
 export function httpStep<Input, Results, Result = unknown>(
   client: HttpClient,
@@ -68,8 +81,22 @@ export interface HttpParticipantOptions<Input, Result> {
 }
 
 /**
- * Creates a TCC participant that calls an HTTP service. Example: `tcc.participant('wallet', httpParticipant(http, {
- * try, confirm, cancel }))`.
+ * Creates a TCC participant that calls an HTTP service.
+ *
+ * ```ts
+ * const url = 'https://wallet.internal/hold'
+ * const checkout = defineTcc('checkout', {
+ *   input: z.object({ buyer: z.string() }),
+ *   participants: (tcc) =>
+ *     tcc.participant('wallet', httpParticipant(http, {
+ *       try: ({ input }) => ({ url, body: input }),
+ *       confirm: ({ input }) => ({ url, body: input }),
+ *       cancel: ({ input }) => ({ url, body: input }),
+ *     })),
+ * })
+ * ```
+ *
+ * Each function returns the request to send. The header `headrace-operation` tells the service which one it is.
  */
 export function httpParticipant<Input, Result = unknown>(
   client: HttpClient,

@@ -74,8 +74,18 @@ export interface EnqueueOptions {
 
 /**
  * Starts a run inside one of the app's own transactions, so that the run starts if and only if that transaction
- * commits. `database` must contain the tables of the saga log. Returns false if a run with this id already exists.
- * After the commit, call `orchestrator.wake()` to avoid waiting for the next poll.
+ * commits.
+ *
+ * ```ts
+ * await transact(async (database) => {
+ *   await database.insertMany('orders', [{ id, sku: 'tea', buyer: 'ann' }])
+ *   await enqueueSaga(database, checkout, id, { sku: 'tea', buyer: 'ann' }, { deployment: 'shop' })
+ * })
+ * orchestrator.wake()
+ * ```
+ *
+ * `database` must contain the tables of the saga log. Returns false if a run with this id already exists. After the
+ * commit, call `orchestrator.wake()` to avoid waiting for the next poll.
  */
 export async function enqueueSaga<Input>(
   database: Database,

@@ -1,10 +1,6 @@
 /**
  * The orchestrator executes runs: sagas, TCC transactions and three-phase commits.
  *
- *   const orchestrator = createOrchestrator({ deployment: 'shop', log, runs: [trip] })
- *   const started = await orchestrator.start(trip, 'trip-1', { person: 'ann' })
- *   const end = await started.wait()
- *
  * The saga log assigns each run to one process at a time. If that process dies, another process takes the run over and
  * continues from its journal.
  *
@@ -47,8 +43,17 @@ const listMax = 1_000
 const closedError = (): HeadraceError => new HeadraceError('stopping', 'The orchestrator is closed.')
 
 /**
- * Creates an orchestrator, which starts executing runs immediately unless `work` is false. Closing the orchestrator
- * does not close the log. Throws 'option-unknown' or 'option-invalid' for bad options.
+ * Creates an orchestrator, which starts executing runs immediately unless `work` is false.
+ *
+ * ```ts
+ * const log = sqliteSagaLog({ file: './data/sagas.sqlite' })
+ * await using orchestrator = createOrchestrator({ deployment: 'shop', log, runs: [checkout] })
+ *
+ * const run = await orchestrator.start(checkout, 'order-1', { sku: 'tea', buyer: 'ann' })
+ * const { status } = await run.wait() // 'completed', 'undone' or 'parked'
+ * ```
+ *
+ * Closing the orchestrator does not close the log. Throws 'option-unknown' or 'option-invalid' for bad options.
  */
 export function createOrchestrator(options: OrchestratorOptions): Orchestrator {
   const limits = checkOrchestratorOptions(options)

@@ -1,6 +1,5 @@
 /**
- * A saga log in PostgreSQL, MySQL or MariaDB, built on the database methods of a transaction participant. Example:
- * `participantSagaLog(await postgres('sagas', …).connect())`.
+ * A saga log in PostgreSQL, MySQL or MariaDB, built on the database methods of a transaction participant.
  *
  * Writes that arrive while a commit is in flight are grouped into the next commit. A few statements lock the rows of
  * their runs, compare the epochs and apply the valid changes, regardless of the number of writes. If the response to a
@@ -82,8 +81,16 @@ interface Change {
 }
 
 /**
- * Creates a saga log in the participant's database. The database must have the tables from `postgresSagaSql` or
- * `mysqlSagaSql`. Closing the log does not close the participant.
+ * Creates a saga log in the participant's database.
+ *
+ * ```ts
+ * const sagas = postgres('sagas', { url: process.env.SAGAS_URL })
+ * const log = participantSagaLog(await sagas.connect())
+ * await using orchestrator = createOrchestrator({ deployment: 'shop', log, runs: [checkout] })
+ * ```
+ *
+ * The database must have the tables from `postgresSagaSql` or `mysqlSagaSql`. Closing the log does not close the
+ * participant.
  */
 export function participantSagaLog(participant: Participant, options: ParticipantSagaLogOptions = {}): SagaLog {
   return new ParticipantLog(participant, options)

@@ -2,15 +2,6 @@
  * Sagas. A saga is a sequence of steps whose changes cannot be made in one transaction. Each step defines how to undo
  * it.
  *
- *   const trip = defineSaga('trip', {
- *     input: z.object({ person: z.string() }),
- *     steps: (saga) =>
- *       saga
- *         .step('flight', { do: ({ input }) => book(input.person), undo: ({ result }) => cancel(result) })
- *         .group((both) => both.step('hotel', { do, undo }).step('car', { do, undo }))
- *         .step('ticket', { do: ({ results }) => send(results.flight), final: true }),
- *   })
- *
  * States:
  *   forward → completed
  *   forward → (a step failed) back → undone
@@ -48,16 +39,35 @@ export interface UndoContext<Input, Results, Result> extends StepContext<Input, 
 
 interface StepBase<Input, Results, Result> extends Optional<CallLimits> {
   /**
-   * Performs the step, and returns a result that can be stored as JSON. After a failure, it may be called again with
-   * the same `idempotencyKey`. Throw StepRefused to fail the step without retries.
+   * Performs the step, and returns a result that can be stored as JSON.
+   *
+   * ```ts
+   * async do({ input, idempotencyKey, signal }) {
+   *   const reservation = await inventory.reserve(input.sku, { idempotencyKey, signal })
+   *   if (reservation === null) throw new StepRefused('sold-out')
+   *   return reservation
+   * },
+   * ```
+   *
+   * After a failure, it may be called again with the same `idempotencyKey`. Throw StepRefused to fail the step without
+   * retries.
    */
   do(context: StepContext<Input, Results>): Result | Promise<Result>
 }
 
 export interface Step<Input, Results, Result> extends StepBase<Input, Results, Result> {
   /**
-   * Undoes the step. It must be harmless if the step never took effect or was already undone. Throw StepRefused if the
-   * step cannot be undone, which parks the run for an operator.
+   * Undoes the step.
+   *
+   * ```ts
+   * async undo({ id, idempotencyKey }) {
+   *   // The run's id finds the payment even if the response of `do` was lost.
+   *   await payments.refund(id, { idempotencyKey })
+   * },
+   * ```
+   *
+   * It must be harmless if the step never took effect or was already undone. Throw StepRefused if the step cannot be
+   * undone, which parks the run for an operator.
    */
   undo(context: UndoContext<Input, Results, Result>): unknown
   /** The retry and timeout limits of `undo`. Default: 20 retries. */
@@ -79,7 +89,19 @@ export interface SagaSteps<Input, Results> {
     name: Name,
     step: FinalStep<Input, Results, Result>,
   ): FinalSagaSteps<Input, With<Results, Name, Result>>
-  /** Adds a group of steps that run concurrently. Each step in the group sees the results of the steps before the group. */
+  /**
+   * Adds a group of steps that run concurrently.
+   *
+   * ```ts
+   * return saga.group((both) =>
+   *   both
+   *     .step('stock', { do: reserveStock, undo: releaseStock })
+   *     .step('payment', { do: chargeCard, undo: refundCard }),
+   * )
+   * ```
+   *
+   * Each step in the group sees the results of the steps before the group.
+   */
   group<Added>(
     define: (group: StepGroup<Input, Results, unknown>) => StepGroup<Input, Results, Added>,
   ): SagaSteps<Input, Flat<Results & Added>>
@@ -116,7 +138,25 @@ interface CheckedStep {
 
 type Stage = readonly CheckedStep[]
 
-/** Defines a saga. Throws 'saga-invalid', 'option-unknown' or 'option-invalid'. */
+/**
+ * Defines a saga, which is a sequence of steps that are all completed or all undone.
+ *
+ * ```ts
+ * const checkout = defineSaga('checkout', {
+ *   input: z.object({ sku: z.string(), buyer: z.string() }),
+ *   steps: (saga) =>
+ *     saga
+ *       .step('payment', {
+ *         do: ({ id, idempotencyKey }) => payments.charge(id, { idempotencyKey }),
+ *         undo: ({ id, idempotencyKey }) => payments.refund(id, { idempotencyKey }),
+ *       })
+ *       .step('mail', { do: ({ input }) => sendMail(input.buyer), final: true }),
+ * })
+ * ```
+ *
+ * An orchestrator runs the saga, and parks a run that can neither complete nor be undone. Throws 'saga-invalid',
+ * 'option-unknown' or 'option-invalid'.
+ */
 export function defineSaga<const Name extends string, Input, Results>(
   name: Name,
   definition: {

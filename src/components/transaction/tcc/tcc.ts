@@ -3,11 +3,6 @@
  * reservations succeed, every participant applies its reservation (`confirm`). Otherwise the participants release their
  * reservations (`cancel`).
  *
- *   const order = defineTcc('order', {
- *     input: z.object({ sku: z.string(), buyer: z.string() }),
- *     participants: (tcc) => tcc.participant('stock', { try, confirm, cancel }).participant('wallet', httpParticipant(http, { … })),
- *   })
- *
  * States:
  *   trying → (every `try` succeeded) confirming → completed
  *   trying → (a `try` failed, or the deadline passed) cancelling → undone
@@ -43,11 +38,42 @@ export interface TccFinishContext<Input, Result> extends TccTryContext<Input> {
 }
 
 export interface TccParticipant<Input, Result> {
-  /** Reserves the resources, and returns a result that can be stored as JSON. Throw StepRefused to refuse the reservation. */
+  /**
+   * Reserves the resources, and returns a result that can be stored as JSON.
+   *
+   * ```ts
+   * async try({ gid, input, signal }) {
+   *   const isHeld = await inventory.hold(gid, input.sku, { signal })
+   *   if (!isHeld) throw new StepRefused('sold-out')
+   * },
+   * ```
+   *
+   * Throw StepRefused to refuse the reservation.
+   */
   try(context: TccTryContext<Input>): Result | Promise<Result>
-  /** Makes the reservation permanent. It must eventually succeed. */
+  /**
+   * Makes the reservation permanent.
+   *
+   * ```ts
+   * async confirm({ gid, signal }) {
+   *   await inventory.take(gid, { signal })
+   * },
+   * ```
+   *
+   * It must eventually succeed.
+   */
   confirm(context: TccFinishContext<Input, Result>): unknown
-  /** Releases the reservation that `try` made, if there is one. This call must eventually succeed. */
+  /**
+   * Releases the reservation that `try` made, if there is one.
+   *
+   * ```ts
+   * async cancel({ gid, signal }) {
+   *   await inventory.release(gid, { signal }) // does nothing if nothing is held
+   * },
+   * ```
+   *
+   * This call must eventually succeed.
+   */
   cancel(context: TccFinishContext<Input, Result | undefined>): unknown
   /** The retry and timeout limits of `try`. Default: 5 retries. */
   readonly tryLimits?: Optional<CallLimits> | undefined
@@ -73,7 +99,25 @@ interface CheckedParticipant {
 
 const hour = 3_600_000
 
-/** Defines a TCC (try, confirm, cancel) transaction. Throws 'saga-invalid', 'option-unknown' or 'option-invalid'. */
+/**
+ * Defines a TCC (try, confirm, cancel) transaction.
+ *
+ * ```ts
+ * const checkout = defineTcc('checkout', {
+ *   input: z.object({ sku: z.string() }),
+ *   participants: (tcc) =>
+ *     tcc.participant('stock', {
+ *       async try({ gid, input }) {
+ *         if (!(await inventory.hold(gid, input.sku))) throw new StepRefused('sold-out')
+ *       },
+ *       confirm: ({ gid }) => inventory.take(gid),
+ *       cancel: ({ gid }) => inventory.release(gid),
+ *     }),
+ * })
+ * ```
+ *
+ * Throws 'saga-invalid', 'option-unknown' or 'option-invalid'.
+ */
 export function defineTcc<const Name extends string, Input, Results>(
   name: Name,
   definition: {

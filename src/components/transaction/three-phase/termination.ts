@@ -22,8 +22,15 @@ export type ThreePhaseState = 'unasked' | 'waiting' | 'pre-committed' | 'committ
 
 /**
  * Returns whether the reachable participants of a three-phase commit should all commit or all abort, given the state of
- * each of them. Before they commit, those in the state 'pre-committed' must pass the pre-commit on to those that are
- * still 'waiting'.
+ * each of them.
+ *
+ * ```ts
+ * // The coordinator is silent, so the participants compare their states.
+ * terminate(['waiting', 'pre-committed']) // 'commit'
+ * terminate(['waiting', 'waiting']) // 'abort'
+ * ```
+ *
+ * Before they commit, those in the state 'pre-committed' must pass the pre-commit on to those that are still 'waiting'.
  */
 export function terminate(states: readonly ThreePhaseState[]): 'commit' | 'abort' {
   if (states.includes('committed')) return 'commit'
@@ -33,8 +40,16 @@ export function terminate(states: readonly ThreePhaseState[]): 'commit' | 'abort
 
 /**
  * Returns the action, 'commit' or 'abort', that a participant takes on its own after it has timed out and cannot reach
- * any other process. Returns null if the participant has already committed or aborted. Acting alone is safe only if
- * processes fail by stopping and the network does not partition.
+ * any other process.
+ *
+ * ```ts
+ * onTimeout('waiting') // 'abort'
+ * onTimeout('pre-committed') // 'commit'
+ * onTimeout('committed') // null
+ * ```
+ *
+ * Returns null if the participant has already committed or aborted. Acting alone is safe only if processes fail by
+ * stopping and the network does not partition.
  */
 export function onTimeout(state: ThreePhaseState): 'commit' | 'abort' | null {
   if (state === 'committed' || state === 'aborted') return null

@@ -2,11 +2,6 @@
  * Three-phase commit, for services that support a pre-commit phase. If the coordinator is permanently lost, these
  * services finish on their own by the rules in `termination.ts`.
  *
- *   const move = defineThreePhase('move', {
- *     input: z.object({ … }),
- *     participants: { stock: { canCommit, preCommit, doCommit, abort }, wallet: { … } },
- *   })
- *
  * States:
  *   voting → (all vote yes) committing: pre-commit, then do-commit → completed
  *   voting → (a vote is no, a response is permanently lost, or the deadline passes) aborting → undone
@@ -35,15 +30,53 @@ export interface ThreePhaseContext<Input> extends CallContext {
 
 export interface ThreePhaseParticipant<Input> {
   /**
-   * Votes on the transaction. Return to vote yes, or throw StepRefused to vote no. After a yes, the participant must
-   * remain able to commit until it is asked to abort.
+   * Votes on the transaction.
+   *
+   * ```ts
+   * async canCommit({ gid, input }) {
+   *   if (!(await inventory.hold(gid, input.sku))) throw new StepRefused('sold-out')
+   * },
+   * ```
+   *
+   * Return to vote yes, or throw StepRefused to vote no. After a yes, the participant must remain able to commit until
+   * it is asked to abort.
    */
   canCommit(context: ThreePhaseContext<Input>): unknown
-  /** Notifies the participant that all participants have voted yes. It must eventually succeed. */
+  /**
+   * Notifies the participant that all participants have voted yes.
+   *
+   * ```ts
+   * async preCommit({ gid }) {
+   *   await inventory.markPreCommitted(gid) // from now on, the service commits after a timeout
+   * },
+   * ```
+   *
+   * It must eventually succeed.
+   */
   preCommit(context: ThreePhaseContext<Input>): unknown
-  /** Commits the participant's changes. It must eventually succeed. */
+  /**
+   * Commits the participant's changes.
+   *
+   * ```ts
+   * async doCommit({ gid }) {
+   *   await inventory.take(gid)
+   * },
+   * ```
+   *
+   * It must eventually succeed.
+   */
   doCommit(context: ThreePhaseContext<Input>): unknown
-  /** Releases the resources that the participant reserved, if there are any. It must eventually succeed. */
+  /**
+   * Releases the resources that the participant reserved, if there are any.
+   *
+   * ```ts
+   * async abort({ gid }) {
+   *   await inventory.release(gid) // does nothing if nothing is held
+   * },
+   * ```
+   *
+   * It must eventually succeed.
+   */
   abort(context: ThreePhaseContext<Input>): unknown
   /** The retry and timeout limits of `canCommit`. Default: 5 retries. */
   readonly voteLimits?: Optional<CallLimits> | undefined
@@ -69,7 +102,20 @@ interface CheckedParticipant {
 
 const hour = 3_600_000
 
-/** Defines a three-phase commit. Throws 'saga-invalid', 'option-unknown' or 'option-invalid'. */
+/**
+ * Defines a three-phase commit.
+ *
+ * ```ts
+ * const checkout = defineThreePhase('checkout', {
+ *   input: z.object({ sku: z.string(), buyer: z.string() }),
+ *   // Each participant has `canCommit`, `preCommit`, `doCommit` and `abort`.
+ *   participants: { stock: stockParticipant, wallet: walletParticipant },
+ * })
+ * ```
+ *
+ * In a network partition, one side may commit while the other aborts. If you are unsure, use `defineTcc`. Throws
+ * 'saga-invalid', 'option-unknown' or 'option-invalid'.
+ */
 export function defineThreePhase<const Name extends string, Input>(
   name: Name,
   definition: {

@@ -45,7 +45,15 @@ export interface MemorySagaLog extends SagaLog {
   kill(): void
 }
 
-/** Creates an in-memory saga log. */
+/**
+ * Creates an in-memory saga log, for tests.
+ *
+ * ```ts
+ * await using orchestrator = createOrchestrator({ deployment: 'test', log: memorySagaLog(), runs: [checkout] })
+ * const run = await orchestrator.start(checkout, 'order-1', { sku: 'tea', buyer: 'ann' })
+ * assert.equal((await run.wait()).status, 'completed')
+ * ```
+ */
 export function memorySagaLog(options: MemorySagaLogOptions = {}): MemorySagaLog {
   checkNames('memorySagaLog', options, ['store', 'fault', 'travel'])
   return new MemoryLog(options)

@@ -80,7 +80,17 @@ const statements = {
 
 type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstance }
 
-/** Opens a saga log in a SQLite file. Throws 'option-invalid', or any error from opening the file. */
+/**
+ * Opens a saga log in a SQLite file.
+ *
+ * ```ts
+ * const log = sqliteSagaLog({ file: './data/sagas.sqlite' })
+ * await using orchestrator = createOrchestrator({ deployment: 'shop', log, runs: [checkout] })
+ * await orchestrator.start(checkout, 'order-1', { sku: 'tea', buyer: 'ann' })
+ * ```
+ *
+ * Throws 'option-invalid', or any error from opening the file.
+ */
 export function sqliteSagaLog(options: SqliteSagaLogOptions): SagaLog {
   checkNames('sqliteSagaLog', options, ['file', 'timeoutMs', 'callsMax'])
   return new SqliteLog(options)
