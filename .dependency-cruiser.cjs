@@ -29,7 +29,19 @@ const mayImport = {
   operate: ['connections', 'databases', 'components/queue', 'app', 'home', 'link', 'owner'],
   cluster: ['components/log', 'app', 'home', 'link', 'watch', 'owner', 'operate'],
   partitions: ['app', 'home', 'link', 'watch', 'owner', 'operate', 'cluster'],
-  process: ['components/cache', 'components/queue', 'components/engines', 'app', 'home', 'link', 'watch', 'owner', 'operate', 'cluster', 'partitions'],
+  process: [
+    'components/cache',
+    'components/queue',
+    'components/engines',
+    'app',
+    'home',
+    'link',
+    'watch',
+    'owner',
+    'operate',
+    'cluster',
+    'partitions',
+  ],
   edge: ['app', 'link', 'watch', 'operate', 'process'],
 
   client: [],
@@ -164,12 +176,12 @@ module.exports = {
     {
       name: 'dist-is-not-source',
       comment:
-        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation, what Jest runs, the programs of releases, and the files that an app file shares with tests.',
+        'One copy of the package in a process: tests and sources import src, by path or as headrace. A .mjs file of the tests is a process of its own, which runs the build, and so are the simulation, what Jest runs, the prelude of the examples in doc comments, the programs of releases, and the files that an app file shares with tests.',
       severity: 'error',
       from: {
         path: '^(?:src|test)/',
         pathNot:
-          '^test/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|resize/ledger|watch/scores|watch/guarded)[.]ts$',
+          '^test/.*[.]mjs$|^test/(?:simulation|compatibility)/|^test/(?:docs/under-jest|docs/doc-examples-prelude|resize/ledger|watch/scores|watch/guarded)[.]ts$',
       },
       to: { path: '^dist/' },
     },

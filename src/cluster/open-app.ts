@@ -22,7 +22,7 @@ import { trackCachedLoads } from '../owner/queries/cached-loads.ts'
 import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
 import { singleFlight } from '../std/async/single-flight.ts'
 import { runWarmUps } from '../std/async/warm-ups.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { CacheFreshness } from './cache-freshness.ts'
 import { NodeLink } from './node-link.ts'
@@ -92,8 +92,7 @@ export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
     definition: { ...definition, home, options: isLegacyLimit ? withDefaultOutcomesMax(definition) : definition.options },
   })
   const { room: capacityNotice } = await app.describe()
-  if (capacityNotice !== undefined && options.previousOwner === null)
-    publish('headrace:notice', () => ({ app: definition.name, level: 'info', message: capacityNotice, details: { check: 'room' } }))
+  if (capacityNotice !== undefined && options.previousOwner === null) notify(definition.name, 'info', capacityNotice, { check: 'room' })
   return app
 }
 
@@ -104,7 +103,7 @@ export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
 function withDefaultOutcomesMax({ name: app, options }: Definition): Definition['options'] {
   const outcomesMax = limitTable.outcomesMax.default
   const message = `outcomesMax is ${options.outcomesMax}, a value from the release that deleted the oldest ids at this limit. Ids are no longer deleted early, so ${outcomesMax} applies instead. Remove the option, or set a different value. At that value, new commands are refused.`
-  publish('headrace:notice', () => ({ app, level: 'warn', message }))
+  notify(app, 'warn', message)
   return { ...options, outcomesMax }
 }
 

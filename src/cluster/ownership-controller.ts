@@ -24,7 +24,7 @@ import { closeEngines } from '../owner/command-queue/open.ts'
 import type { Owner } from '../owner/owner.ts'
 import type { QueryService } from '../owner/queries/query-service.ts'
 import { detach } from '../std/async/detach.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
@@ -332,7 +332,7 @@ export class OwnershipController {
 
   #warn(error: unknown): void {
     const message = `This node cannot become the owner of home: ${errorMessage(error)}`
-    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message }))
+    notify(this.#dependencies.definition.name, 'warn', message)
   }
 
   /** Stops this node's owner if another node has taken over without this node having noticed yet. */

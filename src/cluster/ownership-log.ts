@@ -1,7 +1,7 @@
 /** Logs the changes of an owner. Each line names this node too, because the logs of other nodes know it only by that name. */
 import type { Definition } from '../app/definition.ts'
 import type { Ownership } from '../home/cluster-contract.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 
 const subjectOf = ({ partition }: Definition): string => (partition === undefined ? 'home' : `partition ${partition.index}`)
 
@@ -12,10 +12,10 @@ export function logTakeover(definition: Definition, node: string, before: Owners
   const origin =
     from === null ? '' : isForced ? ` The previous owner, '${from}', has failed or does not respond.` : ` The previous owner was '${from}'.`
   const message = `This node, '${node}', now owns ${subjectOf(definition)}.${origin}`
-  publish('headrace:notice', () => ({ app: definition.name, level: isForced ? 'warn' : 'info', message }))
+  notify(definition.name, isForced ? 'warn' : 'info', message)
 }
 
 export function logHandover(definition: Definition, node: string, successor: string): void {
   const message = `This node, '${node}', has handed ${subjectOf(definition)} over to '${successor}'.`
-  publish('headrace:notice', () => ({ app: definition.name, level: 'info', message }))
+  notify(definition.name, 'info', message)
 }

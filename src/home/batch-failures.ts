@@ -13,6 +13,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { retry, isRetryable } from '../std/async/retry.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { readRetryOptions } from './contract.ts'
+import { forwardCall, interceptCalls } from '../databases/sql/intercept-calls.ts'
 
 /** The retry delay that is suggested to callers while a database is unavailable. */
 export const unavailableRetryMs = 1_000
@@ -34,25 +35,16 @@ export class BatchFailures {
   /** Wraps a database for use by handlers. The wrapper records every failed call, even if the handler ignores the error. */
   watch(database: Database, server: Pick<Participant, 'reader' | 'engine'>): Database {
     this.#servers.add(server)
-    const tracked = <T>(method: keyof Database, args: readonly unknown[], statement: Promise<T>): Promise<T> =>
+    return interceptCalls((method, args) =>
       this.track(
-        statement.catch((error: unknown) => {
+        forwardCall(database, method, args).catch((error: unknown) => {
           const translated = lockWaitAsRowLocked(error)
           recordFailedCall(translated, method, args)
           return attributeTimeout(server, translated)
         }),
         server.engine !== 'mysql',
-      )
-    return {
-      sql: (...args) => tracked('sql', args, database.sql(...args)) as Promise<never>,
-      run: (...args) => tracked('run', args, database.run(...args)) as Promise<never>,
-      selectIn: (...args) => tracked('selectIn', args, database.selectIn(...args)) as Promise<never>,
-      insertMany: (...args) => tracked('insertMany', args, database.insertMany(...args)),
-      updateMany: (...args) => tracked('updateMany', args, database.updateMany(...args)),
-      addMany: (...args) => tracked('addMany', args, database.addMany(...args)),
-      upsertMany: (...args) => tracked('upsertMany', args, database.upsertMany(...args)),
-      deleteIn: (...args) => tracked('deleteIn', args, database.deleteIn(...args)),
-    }
+      ),
+    )
   }
 
   /** Tracks a statement of Headrace itself, such as a savepoint. A timeout becomes 'engine-unavailable' and blames no command. */

@@ -310,6 +310,9 @@ export interface HomeCounts {
   readonly oldestAcceptedAt: number | null
 }
 
+/** Counts that home keeps in memory. Each field changes with the commit that changes its rows, and reading it costs nothing. */
+export type LiveCounts = Pick<HomeCounts, 'outcomes' | 'dead' | 'events' | 'deadEvents' | 'followUps'>
+
 /** The `retry` options for reads while home is unavailable. */
 export const readRetryOptions = Object.freeze({ maxElapsedMs: 10_000, baseMs: 50, maxMs: 50 })
 
@@ -456,6 +459,7 @@ export interface Home {
   waitingAmong(ids: readonly string[], purpose?: 'loop'): Promise<Map<string, KnownId>>
   /** The cost does not depend on how many commands are waiting. */
   counts(): Promise<HomeCounts>
+  readonly liveCounts: LiveCounts
   /** Returns the command log's read positions from the last commit that set `positions`, or null if no commit has set them. */
   positions(): Promise<string | null>
   /** Scans every parked command, so it is meant for startup. */

@@ -103,7 +103,8 @@ export async function openOwner({
     const counts = await home.counts()
     const blocked = await home.blockedKeys()
     const isFirst = previousOwner === null && !hasOtherNodes
-    const backlog = new Backlog({ limits, commands, firstPosition: home.firstPosition, partition, counts, suspects, blocked })
+    const { firstPosition, liveCounts } = home
+    const backlog = new Backlog({ limits, commands, firstPosition, partition, counts, liveCounts, suspects, blocked })
     const followUps = await FollowUps.open({
       ...dependencies,
       home,

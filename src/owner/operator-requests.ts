@@ -71,7 +71,6 @@ export function ownerOperations({
         if (typeof diedAt === 'number' && deadLetter?.diedAt !== diedAt) throwUnknown(position)
         const followUp = deadLetter?.followUp
         const { key, blocked } = (await home.drop(position)) ?? throwUnknown(position)
-        backlog.admission.deadLettersRemoved(1)
         if (blocked) backlog.unblockKey(key)
         if (followUp !== undefined) followUps.deleted(followUp.number)
         // Follow-ups may be waiting for the number of dead letters to fall below its limit.
@@ -94,7 +93,6 @@ export function ownerOperations({
     },
     dropEvent: async (position) => {
       if (!(await home.dropEvent(position))) throw unknownEventError(position)
-      backlog.admission.deadEvents -= 1
     },
   }
 }

@@ -8,7 +8,7 @@ import { expireOutcomes } from './outcome-expiry.ts'
 async function expired(perStep: number, addedPerSecond: number): Promise<number> {
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
-  const admission = { outcomes: 1e9 }
+  const admission = { decided: 0 }
   let [isOver, dropped] = [false, 0]
   const prune = async (): Promise<number> => {
     dropped += perStep
@@ -16,13 +16,12 @@ async function expired(perStep: number, addedPerSecond: number): Promise<number>
   }
   const cleaning = expireOutcomes({ home: { prune }, admission, mayExpire: () => !isOver, signal: new AbortController().signal })
   for (let ms = 0; ms < 10_000; ms += 10) {
-    admission.outcomes += addedPerSecond / 100
+    admission.decided += addedPerSecond / 100
     await vi.advanceTimersByTimeAsync(10)
   }
   isOver = true
   await vi.runAllTimersAsync()
   await cleaning
-  expect(admission.outcomes).toBe(1e9 + addedPerSecond * 10 - dropped)
   return dropped
 }
 

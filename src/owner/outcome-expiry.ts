@@ -15,7 +15,7 @@ const pauseMsMax = 100
 
 export interface OutcomeExpiryDependencies {
   readonly home: Pick<Home, 'prune'>
-  readonly admission: Pick<AdmissionControl, 'outcomes'>
+  readonly admission: Pick<AdmissionControl, 'decided'>
   /** Asked before each step. */
   readonly mayExpire: () => boolean
   /** Cancels the pause between two steps. */
@@ -24,15 +24,14 @@ export interface OutcomeExpiryDependencies {
 
 /** Runs until no expired outcomes are left. Passes on home's errors. */
 export async function expireOutcomes({ home, admission, mayExpire, signal }: OutcomeExpiryDependencies): Promise<void> {
-  let [since, outcomes] = [performance.now(), admission.outcomes]
+  let [since, decided] = [performance.now(), admission.decided]
   while (mayExpire()) {
     const startedAt = performance.now()
     const dropped = await home.prune()
     if (dropped === 0) return
     const now = performance.now()
-    const addedPerMs = Math.max(0, admission.outcomes - outcomes) / Math.max(1, now - since)
-    admission.outcomes -= dropped
-    ;[since, outcomes] = [now, admission.outcomes]
+    const addedPerMs = (admission.decided - decided) / Math.max(1, now - since)
+    ;[since, decided] = [now, admission.decided]
     const leftMs = Math.min(pauseMsMax, dropped / (deletesPerMs + addedPerMs * deletesPerAdded)) - (now - startedAt)
     await (leftMs < 1 ? new Promise(setImmediate) : pause(leftMs, signal))
   }

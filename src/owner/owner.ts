@@ -37,7 +37,7 @@ import type { WatchReply } from '../link/watch-contract.ts'
 import { WatchService } from '../watch/watch-service.ts'
 import { dropOldest } from '../std/collections/drop-oldest.ts'
 import { detach } from '../std/async/detach.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify, publish } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
@@ -380,8 +380,8 @@ export class Owner implements Link {
       if (!isOutage(error)) throw error
     }
     // Use the last known counts, because operators need the rest of the status most when home is slow or unavailable.
-    const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#backlog.admission
-    return { ...this.#lastCounts, waiting, waitingBytes, parked, outcomes }
+    const { inHome: waiting, bytesInHome: waitingBytes, parked } = this.#backlog.admission
+    return { ...this.#lastCounts, ...this.#home.liveCounts, waiting, waitingBytes, parked }
   }
 
   get healthMetrics(): HealthMetrics {
@@ -404,7 +404,7 @@ export class Owner implements Link {
     const deadline = StopDeadline.forPart(this.#dependencies.stopDeadline, definition.options.stopTimeoutMs, usedMs)
     const giveUp = (message: string): void => {
       deadline.isGraceful = false
-      this.#warn(message)
+      notify(definition.name, 'warn', message)
     }
     queues.stop()
     followUps.stop()
@@ -416,7 +416,9 @@ export class Owner implements Link {
       giveUp('A batch did not finish within stopTimeoutMs. Its callers can resend their commands with the same ids.'),
     )
     this.#close(stoppingError())
-    await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
+    await queues
+      .close()
+      .catch((error: unknown) => notify(definition.name, 'warn', `The queue did not close cleanly: ${errorMessage(error)}.`))
     await aborted
     // Keep the query service open if this node becomes a standby, because a standby still serves queries.
     if (!this.#home.shared || (this.#state === 'stopping' && successor === undefined)) await queries.close()
@@ -487,22 +489,18 @@ export class Owner implements Link {
     this.#fail(error)
   }
 
-  #warn(message: string): void {
-    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message }))
-  }
-
   #fail(error: HeadraceError): void {
     if (this.#state === 'failed' || this.#state === 'stopped') return
     this.#state = 'failed'
     this.#failure = error
     const { definition, failed, queues, followUps } = this.#dependencies
     const scope = definition.partition === undefined ? '' : ` of partition ${definition.partition.index}`
-    publish('headrace:notice', () => ({
-      app: definition.name,
-      level: failed === undefined ? 'error' : 'warn',
-      message: `${failed === undefined ? 'The app has failed and accepts no more commands' : `This node no longer applies commands${scope}`}: ${error.message}`,
-      details: { code: error.code },
-    }))
+    notify(
+      definition.name,
+      failed === undefined ? 'error' : 'warn',
+      `${failed === undefined ? 'The app has failed and accepts no more commands' : `This node no longer applies commands${scope}`}: ${error.message}`,
+      { code: error.code },
+    )
     failed?.(error)
     this.#close(
       new HeadraceError(

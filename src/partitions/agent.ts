@@ -42,7 +42,7 @@ import { pause } from '../std/async/backoff.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Member, Membership, StartPartition } from './contract.ts'
 import { fileMembership } from './file-membership.ts'
@@ -171,7 +171,7 @@ export class Agent implements RunningApp {
     else if (previousOwner === null) await this.#checkShards()
     const { count } = membership.layout
     const message = `The app has ${count} partitions, but its file declares ${definition.partitions ?? 1}. Set partitions: ${count}.`
-    if (count !== definition.partitions) publish('headrace:notice', () => ({ app: definition.name, level: 'warn', message }))
+    if (count !== definition.partitions) notify(definition.name, 'warn', message)
     this.#isJoined = true
     this.#running.every(updateMs, 'busy', () => this.#update())
     this.#update()
@@ -233,7 +233,7 @@ export class Agent implements RunningApp {
     if (isStarting) return true
     this.#state = 'failed'
     const message = `The app has failed and accepts no more commands: ${error.message}`
-    publish('headrace:notice', () => ({ app: definition.name, level: 'error', message, details: { code: error.code } }))
+    notify(definition.name, 'error', message, { code: error.code })
     return true
   }
 
@@ -323,7 +323,7 @@ export class Agent implements RunningApp {
       if (left.length > 0) {
         deadline.isGraceful = false
         const message = `${partitionsLabel(left)}: No other node was ready to take over within stopTimeoutMs, so commands wait for a new owner. Raise stopTimeoutMs, or drain the node before you stop it.`
-        publish('headrace:notice', () => ({ app: definition.name, level: 'warn', message, details: { partitions: left } }))
+        notify(definition.name, 'warn', message, { partitions: left })
       }
       await partitions.close(deadline.msUntil('partitions'))
       this.#running.end()

@@ -8,7 +8,7 @@ import type { Route, Routes } from '../link/partition-contract.ts'
 import { backoffMs } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { LiveNode, Membership, PartitionLaunch, PartitionProcess } from './contract.ts'
 import { LocalPartition } from './local-partition.ts'
@@ -137,7 +137,7 @@ export class NodePartitions {
     const failures = this.#failures.get(index) ?? 0
     this.#failures.set(index, failures + 1)
     const message = `Partition ${index} cannot run on this node: ${error.message}`
-    publish('headrace:notice', () => ({ app, level: 'error', message, details: { partition: index } }))
+    notify(app, 'error', message, { partition: index })
     this.#lifetime.after(backoffMs(failures, retryBaseMs, retryMaxMs), 'idle', () => this.#stop(local))
     this.#changed()
   }

@@ -26,7 +26,7 @@ import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { retry } from '../std/async/retry.ts'
 import { withTimeout } from '../std/async/timeout.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { LiveNode, Member, Membership } from './contract.ts'
@@ -100,7 +100,7 @@ export class ServerMembership implements Membership {
     }
     const shouldRetry = (error: unknown): boolean => {
       const message = `Partition ${shard} is unavailable on this node: ${errorMessage(error)}`
-      if (!this.#joinErrors.has(shard) && !this.#lifetime.isClosed) publish('headrace:notice', () => ({ app, level: 'warn', message }))
+      if (!this.#joinErrors.has(shard) && !this.#lifetime.isClosed) notify(app, 'warn', message)
       this.#joinErrors.set(shard, message)
       return true
     }

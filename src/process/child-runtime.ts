@@ -4,7 +4,7 @@ import { Worker } from 'node:worker_threads'
 import { serializeError } from '../link/protocol.ts'
 import type { StopDeadline } from '../link/stop-deadline.ts'
 import { logEvents, type Logger } from '../operate/observe/log.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { errorMessage, isError } from '../std/errors/thrown-values.ts'
 import type { Listening, ToChild, ToParent } from './child-supervisor.ts'
 import { showCrashes } from './uncaught-errors.ts'
@@ -101,7 +101,7 @@ export function handleUnhandledRejections(app: string, attributeRejection: (erro
   process.on('unhandledRejection', (error) => {
     if (attributeRejection(error)) return
     const message = `The app's code has an unhandled promise rejection: ${errorMessage(error)}`
-    publish('headrace:notice', () => ({ app, level: 'warn', message }))
+    notify(app, 'warn', message)
   })
 }
 

@@ -35,7 +35,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { iterateResults } from '../watch/result-iterator.ts'
 import { Subscriptions } from '../watch/subscriptions.ts'
 import { isBundled, version } from './package-info.ts'
@@ -197,7 +197,7 @@ export class HeadraceApp implements App {
       if (homeServerOf(this.definition) === undefined) return this.#stop()
       if ((await withTimeout(this.#stop(), this.#stopDeadline.msUntil('owner'))) !== timedOut) return
       const message = 'The app did not stop within stopTimeoutMs. Its connections close in the background.'
-      publish('headrace:notice', () => ({ app: this.name, level: 'warn', message }))
+      notify(this.name, 'warn', message)
     })
   }
 
@@ -282,12 +282,7 @@ export class HeadraceApp implements App {
       subscriptions: this.#subscriptions,
       message: this.#queryMessage(query.name, input, options),
       signals: [options.signal, this.#lifetime.signal],
-      onInterrupt: ({ message }) =>
-        publish('headrace:notice', () => ({
-          app: this.name,
-          level: 'warn',
-          message: `The live query '${query.name}' is retried: ${message}`,
-        })),
+      onInterrupt: ({ message }) => notify(this.name, 'warn', `The live query '${query.name}' is retried: ${message}`),
     })
   }
 

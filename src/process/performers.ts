@@ -17,7 +17,7 @@ import { backoffMs, pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Semaphore } from '../std/async/semaphore.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import type { LaunchConfig } from './launch-config.ts'
 import { type CallResult, PerformerProcess } from './performer-process.ts'
 
@@ -165,7 +165,7 @@ export class Performers {
     let performer = this.#processes.get(name)
     if (performer?.takesCalls !== true) {
       if (performer?.isRetired === true) this.#retired = performer
-      const warn = (message: string): void => publish('headrace:notice', () => ({ app: this.#definition.name, level: 'warn', message }))
+      const warn = (message: string): void => notify(this.#definition.name, 'warn', message)
       performer = new PerformerProcess({ config: this.#config, warn, mayRetire: () => this.#retired?.hasEnded !== false })
       this.#processes.set(name, performer)
     }

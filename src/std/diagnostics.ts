@@ -226,6 +226,8 @@ export interface DiagnosticEvents {
   }
 }
 
+type Notice = DiagnosticEvents['headrace:notice']
+
 export type DiagnosticName = keyof DiagnosticEvents
 
 /**
@@ -259,4 +261,9 @@ export function listen<Name extends DiagnosticName>(name: Name, listener: (event
   const subscriber = (event: unknown): void => listener(event as DiagnosticEvents[Name])
   target.subscribe(subscriber)
   return () => target.unsubscribe(subscriber)
+}
+
+/** Publishes a message that an operator should read. */
+export function notify(app: string, level: Notice['level'], message: string, details?: Notice['details']): void {
+  publish('headrace:notice', () => ({ app, level, message, ...(details !== undefined && { details }) }))
 }

@@ -1,6 +1,6 @@
 /** The parts of a cache that are outside this process: the shared stores, each behind a circuit breaker, and the invalidation bus. */
 import type { CacheBus, CacheStore, Change } from './contract.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { CacheCore } from './core.ts'
 import { Invalidator } from './invalidation/invalidator.ts'
@@ -91,20 +91,12 @@ export class Tiers {
         for (const change of changes) local.apply(change)
       },
       lost: (reason) => {
-        publish('headrace:notice', () => ({
-          app: this.#core.name,
-          level: 'warn',
-          message: `The cache bus ${name} is disconnected: ${reason}`,
-        }))
+        notify(this.#core.name, 'warn', `The cache bus ${name} is disconnected: ${reason}`)
       },
       regained: (missed) => {
         if (missed) for (const local of this.#localStates.values()) local.flush()
         this.#invalidator.retry()
-        publish('headrace:notice', () => ({
-          app: this.#core.name,
-          level: 'info',
-          message: `The cache bus ${name} is connected${missed ? '; L1 starts empty' : ''}.`,
-        }))
+        notify(this.#core.name, 'info', `The cache bus ${name} is connected${missed ? '; L1 starts empty' : ''}.`)
       },
     })
   }

@@ -11,7 +11,7 @@
  */
 import type { Connection, SASLOptions } from '@platformatic/kafka'
 import { pause } from '../../std/async/backoff.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isRetryable, retry } from '../../std/async/retry.ts'
@@ -209,7 +209,7 @@ export class Session {
   }
 
   notify(level: 'warn' | 'error', message: string): void {
-    publish('headrace:notice', () => ({ app: this.#app, level, message }))
+    notify(this.#app, level, message)
   }
 
   close(): void {

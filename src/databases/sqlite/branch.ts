@@ -11,13 +11,12 @@
  * errors (`on conflict rollback`, a full disk). A later statement would then run in autocommit mode, and be committed
  * without the rest of the transaction.
  */
-import type { Database } from '../contract.ts'
+import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Branch, BranchStart, Decision } from '../participant-contract.ts'
 import { type ClientMethods, scopedClient } from '../../connections/transaction-scoped-client.ts'
 import { abortError } from '../sql/abort-error.ts'
 import { writeHandle } from './database-handles.ts'
-import type { PackedRows } from './methods/flattened-row-values.ts'
 import type { Connections, WriteTransaction } from './connections.ts'
 import type { PackedCall } from './methods/database-methods.ts'
 
@@ -178,7 +177,7 @@ export class SqliteBranch implements Branch {
     this.#fatalError ??= abortError(`SQLite '${this.participant}'`, this.#signal)
   }
 
-  #run(call: PackedCall): PackedRows | number {
+  #run(call: PackedCall): Row[] | number {
     this.#assertCanRun('a statement')
     if (call.method !== 'selectIn' && call.method !== 'selectKeys' && !(call.method === 'sql' && plainRead.test(call.parts.join('?'))))
       this.#wrote = true

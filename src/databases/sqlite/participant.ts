@@ -166,9 +166,9 @@ export class SqliteParticipant implements Participant {
     const label = `SQLite '${this.name}'`
     try {
       const version = await this.#file.read(({ readMethods }) =>
-        readMethods.run({ method: 'sql', parts: ['select sqlite_version()'], values: [] }),
+        readMethods.run({ method: 'sql', parts: ['select sqlite_version() as version'], values: [] }),
       )
-      const [number] = typeof version === 'number' ? [] : version.values
+      const number = typeof version === 'number' ? undefined : version[0]?.version
       return [
         {
           name: 'version',

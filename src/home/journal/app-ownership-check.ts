@@ -11,7 +11,7 @@ import type { HomeOptions } from '../contract.ts'
 import { filesOf, homeFileOf } from '../file-locations.ts'
 import { readHomeSummary, journalsOf } from '../sqlite/read-only-home.ts'
 import { Journal } from './journal.ts'
-import { warn } from './open.ts'
+import { notify } from '../../std/diagnostics.ts'
 
 /** `commands` are the app's command names. Logs why a journal is ignored. Rethrows the errors of the journal or a server. */
 export async function hasJournal(options: HomeOptions, commands: readonly string[]): Promise<boolean> {
@@ -30,7 +30,7 @@ export async function hasJournal(options: HomeOptions, commands: readonly string
     // Without a claim on a server, look for the app's command names. An app that has no databases, or has moved to new
     // servers, leaves no other evidence.
     if (claimed ?? (known.size === 0 && !isMarked && journal.hasAnyOf(commands))) return true
-    warn(options, `${journal.file.path} is left alone (${journal.contents}): no database of this app belongs to it.`)
+    notify(options.app, 'warn', `${journal.file.path} is left alone (${journal.contents}): no database of this app belongs to it.`)
     return false
   } finally {
     journal.close()
@@ -46,7 +46,7 @@ function openIfReadable(options: HomeOptions, hasHome: boolean): Journal | null 
     return Journal.openAt(options.dataDir)
   } catch (error) {
     if (!hasHome || !HeadraceError.is(error)) throw error
-    warn(options, `journal.sqlite in ${options.dataDir} is left alone, since it cannot be read: ${error.message}`)
+    notify(options.app, 'warn', `journal.sqlite in ${options.dataDir} is left alone, since it cannot be read: ${error.message}`)
     return null
   }
 }

@@ -21,11 +21,11 @@ import { Records } from '../sqlite/records/records.ts'
 import { finishReplacement } from '../sqlite/backup/atomic-replace.ts'
 import { journalNoteOf, noteOf, outcomesMaxNote } from '../servers/recovery.ts'
 import type { JournalImport, ImportTarget } from './import-contract.ts'
-import { warn } from './open.ts'
 import { filesBehind, redoFiles } from './redo.ts'
 import { homeTables } from '../sqlite/tables.ts'
 import { eraseHome } from '../sqlite/vanished-tables.ts'
 import { runSqliteSteps } from '../../connections/sqlite/migration-steps.ts'
+import { notify } from '../../std/diagnostics.ts'
 
 export const importIntoSqlite: ImportTarget = async (journalImport) => {
   const { home, others } = appFilesOf(journalImport.options)
@@ -88,8 +88,9 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
     // The files have changed since the journal was written, so its redo could apply work twice. Without the redo, the
     // imported outcomes would report writes that no file contains. So skip the import.
     const why = `a crash prevented its last batches from reaching ${behind.join(', ')}, and the app has run without them`
-    warn(
-      options,
+    notify(
+      options.app,
+      'warn',
       `${path} is left alone (${journal.contents}): ${why}. Its ids count as new. Keep the file, because it has the only copy of those batches.`,
     )
     return false
@@ -134,8 +135,9 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
     updateMarker(home, { batch: mark.batch + 1, position: before + journal.position })
   })
   const twice = 'a command that was sent again meanwhile may have been applied twice'
-  warn(
-    options,
+  notify(
+    options.app,
+    'warn',
     `The app has run without ${path}: ${twice}. New dead letters, including the commands that were still waiting: ${deadLetterCount}.`,
   )
   return true

@@ -25,7 +25,8 @@ import { deploymentOf } from '../servers/recovery.ts'
 import type { JournalImport } from './import-contract.ts'
 import { importIntoSqlite } from './import-into-sqlite.ts'
 import type { Journal } from './journal.ts'
-import { openLockedJournal, warn } from './open.ts'
+import { openLockedJournal } from './open.ts'
+import { notify } from '../../std/diagnostics.ts'
 
 /** Does nothing without a journal. If the data is unusable, throws the same error as a normal start would. */
 export async function importJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
@@ -46,8 +47,9 @@ async function runImport(journalImport: JournalImport): Promise<void> {
   if (home === null) return
   crashPoint('journal.after-decision')
   await journal.setState('taken', options.databases)
-  warn(
-    options,
+  notify(
+    options.app,
+    'warn',
     `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/operate/upgrading.md says what has changed since the version that wrote it, such as the default of handlerTimeoutMs.`,
   )
 }

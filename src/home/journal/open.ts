@@ -5,9 +5,7 @@
 import { join } from 'node:path'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { lockFile } from '../../connections/sqlite/file-lock.ts'
-import { publish } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { HomeOptions } from '../contract.ts'
 import { Journal } from './journal.ts'
 
 /** A killed node needs a moment to exit and release the lock. */
@@ -39,10 +37,6 @@ export async function openLockedJournal(dataDir: string): Promise<{ readonly jou
   if (journal !== null) return { journal, close }
   close()
   return null
-}
-
-export function warn({ app }: HomeOptions, message: string): void {
-  publish('headrace:notice', () => ({ app, level: 'warn', message }))
 }
 
 async function lock(dataDir: string): Promise<() => void> {

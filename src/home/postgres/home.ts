@@ -15,7 +15,7 @@ import { randomInt } from 'node:crypto'
 import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { decisionPart } from '../../databases/postgres/system-tables/statements.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpochLock } from '../../databases/postgres/epoch-locks.ts'
@@ -41,6 +41,7 @@ import {
   type HistoryStore,
   type Home,
   type HomeCounts,
+  type LiveCounts,
   type HomeOptions,
   type KnownId,
   type DeadLetterPage,
@@ -117,6 +118,7 @@ export class PostgresHome implements DecidingHome {
   readonly lastAttempted: Entry | null
   readonly lastBatchSize: number | null
   readonly followUps: FollowUpStore
+  readonly liveCounts: LiveCounts
   readonly history: HistoryStore
   readonly #app: string
   readonly #participant: PostgresParticipant
@@ -147,6 +149,23 @@ export class PostgresHome implements DecidingHome {
       ...followUpReads(participant, writer),
       change: (followUps, position) =>
         this.#writeBetweenBatches(async (changes) => ({ result: changes.changeFollowUps(followUps), position })),
+    }
+    this.liveCounts = {
+      get outcomes() {
+        return outcomeCountOf(writer.row.rotation)
+      },
+      get dead() {
+        return writer.counts.dead
+      },
+      get events() {
+        return writer.counts.events
+      },
+      get deadEvents() {
+        return writer.counts.deadEvents
+      },
+      get followUps() {
+        return writer.counts.followUps
+      },
     }
     this.history = historyReads(this.#runLookup, () => writer.row.rotation)
     this.#app = app
@@ -187,7 +206,7 @@ export class PostgresHome implements DecidingHome {
     try {
       await this.probe()
       const message = `Another database has seen a later owner than PostgreSQL '${this.#participant.name}' knows of. Home was restored or has failed over, or a copy of home uses the same database. This node takes over again.`
-      publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message }))
+      notify(this.#app, 'warn', message)
     } catch {
       // Normally the later owner exists, and has fenced this owner. Otherwise the next owner gets the same refusal.
     }
@@ -204,7 +223,7 @@ export class PostgresHome implements DecidingHome {
     for (const database of new Set(this.inherited.flatMap(({ databases }) => databases))) {
       if (otherServersOf(options).some(({ name }) => name === database)) continue
       const message = `The last batch that wrote to database '${database}' may still be prepared there, but the app no longer has that database. The outcomes of the batch are reported anyway. An owner whose app has the database would commit the batch there.`
-      publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message, details: { database } }))
+      notify(this.#app, 'warn', message, { database })
       this.markRecovered(database)
     }
   }

@@ -6,7 +6,7 @@
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
@@ -51,8 +51,7 @@ export function retryUntilClosed<T>(
 ): Promise<T> {
   const shouldRetry = (error: unknown, attempts: number): boolean => {
     if (lifetime.isClosed || writer.hasFailed) return false
-    if (attempts === attemptsBeforeWarning)
-      publish('headrace:notice', () => ({ app, level: 'warn', message: `${problem}: ${errorMessage(error)}` }))
+    if (attempts === attemptsBeforeWarning) notify(app, 'warn', `${problem}: ${errorMessage(error)}`)
     return true
   }
   return retry(call, { shouldRetry, signal: lifetime.signal, baseMs: retryBaseMs, maxMs: retryMsMax })

@@ -15,7 +15,7 @@ import { outcomeTables } from '../../databases/postgres/system-tables/home-table
 import { uncachedPart, cachedPart } from '../../databases/postgres/system-tables/statements.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { lockErrorCodes } from '../../databases/sql/migration-lock-retry.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isRetryable } from '../../std/async/retry.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
@@ -164,7 +164,7 @@ export class OutcomeExpiry {
     } catch (error) {
       if (isRetryable(error) || this.#dependencies.writer.hasFailed) return
       const message = `The fingerprints of expired ids stay in headrace_id_page, where they only take up space: ${errorMessage(error)}`
-      publish('headrace:notice', () => ({ app: this.#dependencies.app, level: 'warn', message }))
+      notify(this.#dependencies.app, 'warn', message)
     }
   }
 

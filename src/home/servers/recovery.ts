@@ -4,7 +4,7 @@
  * A *claim* is a row among a database's decisions that records which home the database belongs to.
  */
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
 import type { HomeOptions } from '../contract.ts'
 import { homeServerOf } from '../file-locations.ts'
@@ -75,7 +75,7 @@ export async function checkPrerequisites(
 ): Promise<void> {
   for (const finding of await findingsIfFit(participant, checkReachable, asHome)) {
     const level = finding.level === 'error' ? 'error' : 'warn'
-    if (finding.level !== 'ok') publish('headrace:notice', () => ({ app, level, message: describe(participant, finding) }))
+    if (finding.level !== 'ok') notify(app, level, describe(participant, finding))
   }
 }
 

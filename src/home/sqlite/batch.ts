@@ -1,8 +1,7 @@
 /** The SQLite databases of one batch. The batch has one transaction on each file, and each savepoint spans all of the files. */
 import { sqliteError } from '../../connections/sqlite/errors.ts'
-import type { Database } from '../../databases/contract.ts'
+import type { Database, Row } from '../../databases/contract.ts'
 import { writeHandle } from '../../databases/sqlite/database-handles.ts'
-import { type PackedRows, packRows } from '../../databases/sqlite/methods/flattened-row-values.ts'
 import type { PackedCall } from '../../databases/sqlite/methods/database-methods.ts'
 import { idRequestOf, markRow } from '../../databases/sql/id-reservation.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -108,12 +107,12 @@ export class SqliteBatch implements DecidingBatch {
     this.#hooks.ended()
   }
 
-  #run(file: AppFile, method: PackedCall): PackedRows | number {
+  #run(file: AppFile, method: PackedCall): Row[] | number {
     this.#assertActive(`on '${file.name}'`)
     try {
       if (!this.#usedFiles.has(file)) this.#enter(file)
       const request = idRequestOf(method)
-      if (request !== undefined) return packRows([markRow(this.#idMarks.reserve(file, request))])
+      if (request !== undefined) return [markRow(this.#idMarks.reserve(file, request))]
       this.#idMarks.beforeCall(file, method)
       const result = file.methods.run(skippingReservedIds(file, method))
       if (method.method === 'sql' && method.orm?.savepoint === 'rollback') this.#idMarks.afterRollback()

@@ -13,6 +13,7 @@ import type {
   Entry,
   HistoryStore,
   HomeCounts,
+  LiveCounts,
   HomeSpace,
   KnownId,
   DeadLetterPage,
@@ -47,6 +48,7 @@ export class SqliteHome implements DecidingHome {
   readonly epoch: number
   readonly decisions: DecisionLog
   readonly followUps: FollowUpStore
+  readonly liveCounts: LiveCounts
   readonly history: HistoryStore
   readonly space: () => HomeSpace | null
   readonly #runner: CommitRunner
@@ -66,6 +68,23 @@ export class SqliteHome implements DecidingHome {
     this.decisions = this.#decisionLog(records, logName)
     this.followUps = this.#followUpStore(records)
     this.history = historyReads(file, records, (action) => this.#runner.read(action))
+    this.liveCounts = {
+      get outcomes() {
+        return records.outcomes.size
+      },
+      get dead() {
+        return records.dead.size
+      },
+      get events() {
+        return records.events.size
+      },
+      get deadEvents() {
+        return records.events.deadSize
+      },
+      get followUps() {
+        return records.followUps.size
+      },
+    }
     this.space = () => spaceOf(file)
     this.#runner = new CommitRunner(state)
     this.#records = records

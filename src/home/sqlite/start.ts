@@ -15,7 +15,7 @@ import { statfsSync } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { defaultHomeName, type HomeOptions } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { makeFolder } from '../../std/os/private-files.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
@@ -149,7 +149,7 @@ function acceptReset({ name, path }: AppFile, others: readonly OtherFile[], app 
   if (others.some(({ file }) => file.exists && hasAppRows(file.database)))
     throw vanishedError(`SQLite '${name}' (${path}) has lost Headrace's tables`, { database: name, path })
   const message = `${path} has neither Headrace's tables nor any rows, so it counts as reset. Earlier ids and timers are gone.`
-  publish('headrace:notice', () => ({ app, level: 'warn', message }))
+  notify(app, 'warn', message)
 }
 
 /** Loads home's records. If the tables still need migration steps, `loaded` is null, and the records are loaded after the migration. */

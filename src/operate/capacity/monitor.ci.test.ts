@@ -10,7 +10,8 @@ const gib = 1024 ** 3
 const limits = resolveOptions({}, {})
 
 function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * gib, shared = false } = {}) {
-  const admission = new AdmissionControl(limits, noCounts)
+  const stored = { ...noCounts }
+  const admission = new AdmissionControl(limits, noCounts, stored)
   const state = { now: 0, homeBytes: 0, usedBytes: gib / 8, reusableBytes: 0 }
   const space = () => ({
     homeBytes: state.homeBytes,
@@ -28,6 +29,7 @@ function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * 
   })
   return {
     load: admission,
+    stored,
     state,
     watch,
     near: () => watch.detect().map(({ check }) => check),
@@ -36,7 +38,7 @@ function watched({ diskBytes = 1_000 * gib, othersBytes = 0, memoryBytes = 16 * 
       for (let minute = 0; minute < minutes; minute++) {
         state.now += 60_000
         state.homeBytes += perSecond * 60 * bytesEach
-        admission.outcomes += perSecond * 60
+        stored.outcomes += perSecond * 60
         admission.recordBatch(perSecond * 60, 1)
         watch.tick()
       }
@@ -75,22 +77,22 @@ test('forecasts disk usage from the actual size of the outcomes', async () => {
 })
 
 test("predicts a full disk if the app's own rows grow, even though outcomes expire as fast as they arrive", () => {
-  const { write, near, load, state } = watched({ diskBytes: 300 * gib })
+  const { write, near, stored, state } = watched({ diskBytes: 300 * gib })
   const { diskBytes } = outcomeCosts.sqlite
   write(1_000, 24 * 60, diskBytes + 1_000)
   const hoursLeft = (): number => (300 * gib - state.homeBytes) / 3_600e6
   while (near().length === 0) {
-    load.outcomes -= 60_000
+    stored.outcomes -= 60_000
     write(1_000, 1, 1_000)
   }
   expect(hoursLeft()).toBeCloseTo(12, 0)
 })
 
 test('does not mistake a stable number of large outcomes for app rows that fill the disk', () => {
-  const { write, near, load } = watched({ diskBytes: 300 * gib })
+  const { write, near, stored } = watched({ diskBytes: 300 * gib })
   write(1_000, 24 * 60, 2_800)
   for (let minutes = 0; minutes < 24 * 60; minutes++) {
-    load.outcomes -= 60_000
+    stored.outcomes -= 60_000
     write(1_000, 1, 0)
     expect(near()).toEqual([])
   }
@@ -127,9 +129,9 @@ test.each([
   ['followUps', 'scheduledMax', 'room-follow-ups', 0.5],
   ['deadEvents', 'deadEventsMax', 'room-dead-events', 0.5],
 ] as const)('reports %s near %s as a problem before any command is refused, and does not flap', async (count, limit, check, from) => {
-  const { load, near, firstFinding, watch } = watched()
+  const { load, stored, near, firstFinding, watch } = watched()
   const at = (share: number): string[] => {
-    load[count] = (limits[limit] as number) * share
+    Object.assign(count in stored ? stored : load, { [count]: (limits[limit] as number) * share })
     return near()
   }
   expect([from - 0.01, from, from - 0.01, from - 0.2, from].map(at)).toEqual([[], [check], [check], [], [check]])

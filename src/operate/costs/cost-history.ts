@@ -2,7 +2,7 @@
  * Stores what commands have cost in the last minute (time, database round trips and fallbacks) for `headrace doctor`.
  * Also reports the costs of each batch attempt to the metrics and the logger.
  */
-import { publish } from '../../std/diagnostics.ts'
+import { notify, publish } from '../../std/diagnostics.ts'
 import { explainFallback } from './cost-diagnostics.ts'
 import { addCost, type CommandCost, type Fallback, type RecentCosts } from '../../owner/batch/cost-accounting.ts'
 import { RollingWindow } from '../../std/collections/rolling-window.ts'
@@ -46,6 +46,6 @@ export class CostHistory {
     this.#logged.add(`${reason} ${command}`)
     const { explanation, remedy } = explainFallback(fallback)
     const message = `Command '${command}' is not fully batched. ${explanation} ${remedy}`
-    publish('headrace:notice', () => ({ app: this.#app, level: 'info', message, details: { command, reason, table } }))
+    notify(this.#app, 'info', message, { command, reason, table })
   }
 }

@@ -4,7 +4,7 @@ import type { ParticipantHandle, ServerConnectionLimit } from '../../databases/p
 import { type ConnectionPlan, planConnections } from '../../home/node-connections.ts'
 import type { DatabaseConnections } from '../../link/contract.ts'
 import { type Finding, finding } from '../../link/doctor-report-contract.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { pluralize } from '../../std/text/format.ts'
 import { probeDatabase } from './database-probes.ts'
 
@@ -39,12 +39,7 @@ export function announceConnections(app: Definition, partitions: number | null):
     const poolMax = handle.poolSizes?.poolMax ?? needed
     const raised = poolMax < needed ? ` Its poolMax is ${poolMax}, but the app needs ${needed}, which applies instead.` : ''
     const details = { check: 'database-connections', database: handle.name, max: plan.total }
-    publish('headrace:notice', () => ({
-      app: app.name,
-      level: raised === '' ? 'info' : 'warn',
-      message: budgetSentence(planned) + raised,
-      details,
-    }))
+    notify(app.name, raised === '' ? 'info' : 'warn', budgetSentence(planned) + raised, details)
   }
 }
 

@@ -18,7 +18,14 @@ test('counts rate-limit refusals separately from overload refusals', () => {
 
 test('the oldest unparked command may be in memory, in a batch or in the queue, but never belongs to a blocked key', () => {
   const blocked = [{ key: 'blocked', retryAt: null, parked: 1 }]
-  const waiting = new Backlog({ limits: resolveOptions({}, {}), commands: new Map(), firstPosition: 1, counts: noCounts, blocked })
+  const waiting = new Backlog({
+    limits: resolveOptions({}, {}),
+    commands: new Map(),
+    firstPosition: 1,
+    counts: noCounts,
+    liveCounts: noCounts,
+    blocked,
+  })
   onTestFinished(() => waiting.close(new HeadraceError('stopping')))
   const add = (key: string, acceptedAt: number): void => {
     const entry = { ...entryFor(0, { callerId: key }), key, acceptedAt }

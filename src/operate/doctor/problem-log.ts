@@ -1,11 +1,12 @@
 /**
  * Logs a problem once when it has persisted for several polls, and once more when it has been absent for the same time.
  * Problems are identified by the name of their check, and there are few checks. The log therefore gets at most two
- * lines per check in ten polls, however often a problem appears and disappears.
+ * lines per check in ten polls, however often a problem appears and disappears. Both lines have the same level, so that
+ * no log shows only one of them.
  */
 import type { Finding } from '../../link/doctor-report-contract.ts'
 import { SustainedFailure } from '../../std/async/health-probe.ts'
-import { hasSubscribers, publish } from '../../std/diagnostics.ts'
+import { hasSubscribers, notify } from '../../std/diagnostics.ts'
 import { formatElapsed } from '../../std/text/format.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 
@@ -43,7 +44,7 @@ export class ProblemLog {
     this.#lifetime = lifetime
     lifetime.onClose(() => {
       for (const [check, { present }] of this.#tracked)
-        if (present.reason !== null) this.#publishNotice(`Problem is no longer watched here (${check}).`, { check, trouble: 'left' })
+        if (present.reason !== null) notify(this.#app, 'warn', `Problem is no longer watched here (${check}).`, { check, trouble: 'left' })
     })
   }
 
@@ -55,7 +56,7 @@ export class ProblemLog {
       if (hasBegun && !tracked.absent.record(check)) continue
       this.#tracked.delete(check)
       const ms = Math.round(tracked.lastSeenAt - tracked.since)
-      if (hasBegun) this.#publishNotice(`Problem ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
+      if (hasBegun) notify(this.#app, 'warn', `Problem ended (${check}) after ${formatElapsed(ms)}.`, { check, trouble: 'ended', ms })
     }
     const begun = problems.filter(({ check }) => {
       const tracked = this.#tracked.get(check) ?? {
@@ -75,11 +76,6 @@ export class ProblemLog {
     if (first === undefined || this.#lifetime.isClosed) return
     const more = others.length === 0 ? '' : ` (${others.length} more: headrace doctor --url)`
     const message = `Problem began (${check}): ${first.found}${more} ${first.remedy ?? ''}`
-    this.#publishNotice(message.trimEnd(), { ...first.details, check, trouble: 'began' })
-  }
-
-  /** The start and the end of a problem are logged at the same level, so that no log shows only one of them. */
-  #publishNotice(message: string, details: Readonly<Record<string, unknown>>): void {
-    publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message, details }))
+    notify(this.#app, 'warn', message.trimEnd(), { ...first.details, check, trouble: 'began' })
   }
 }

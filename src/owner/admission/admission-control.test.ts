@@ -14,7 +14,7 @@ const nothing = {
   oldestAcceptedAt: null,
 }
 const admissionOf = (overrides: AppOptions = {}): AdmissionControl =>
-  new AdmissionControl(resolveOptions({ batchCommandsMax: 100, ...overrides }, {}), nothing)
+  new AdmissionControl(resolveOptions({ batchCommandsMax: 100, ...overrides }, {}), nothing, nothing)
 
 describe('the expected wait', () => {
   it('is zero until a batch has been recorded', () => {

@@ -3,7 +3,7 @@
  * waiting work and not on response times, because batching increases response times on purpose.
  */
 import { type Limits, limitTable } from '../../app/options.ts'
-import type { DeadLetter, HomeCounts } from '../../home/contract.ts'
+import type { DeadLetter, HomeCounts, LiveCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { ThroughputEstimator } from './throughput-estimator.ts'
 
@@ -12,6 +12,7 @@ const retryAfterMaxMs = 60_000
 
 export class AdmissionControl {
   readonly #limits: Limits
+  readonly #stored: LiveCounts
   readonly throughput: ThroughputEstimator
   /** The number of callers that are waiting for a response to a command. */
   callers = 0
@@ -20,7 +21,10 @@ export class AdmissionControl {
   /** The number of accepted commands that are in memory and are not persisted in home. */
   ready = 0
   readyBytes = 0
-  /** The number of commands that are persisted in home, including parked commands. */
+  /**
+   * The number of commands that are persisted in home, including parked commands. It is not read from home, because a
+   * command must leave `ready` and enter this count in one step.
+   */
   inHome: number
   bytesInHome: number
   parked: number
@@ -28,34 +32,46 @@ export class AdmissionControl {
   #parkedBytes: number
   /** The approximate number of commands in the command queue that have not yet been delivered to the owner. */
   inQueue = 0
-  outcomes: number
   /** The number of outcomes that this owner has produced. */
   decided = 0
-  events: number
-  deadEvents: number
   readonly deadEventsMax: number
-  deadLetters: number
   readonly deadLettersMax: number
-  followUps: number
   readonly scheduledMax: number
   /** The names of the commands that have produced a dead letter since the number of dead letters reached `deadLettersMax`. */
   readonly #failingCommands = new Set<string>()
 
-  constructor(limits: Limits, counts: HomeCounts) {
+  /** `counts` are home's counts when the owner opened. */
+  constructor(limits: Limits, counts: HomeCounts, stored: LiveCounts) {
     this.#limits = limits
+    this.#stored = stored
     this.throughput = new ThroughputEstimator(limits)
     this.inHome = counts.waiting
     this.bytesInHome = counts.waitingBytes
     this.parked = counts.parked
     this.#parkedBytes = (counts.waitingBytes * counts.parked) / (counts.waiting || 1)
-    this.outcomes = counts.outcomes
-    this.events = counts.events
-    this.deadEvents = counts.deadEvents ?? 0
     this.deadEventsMax = limits.deadEventsMax ?? limitTable.deadEventsMax.default
-    this.followUps = counts.followUps ?? 0
     this.scheduledMax = limits.scheduledMax ?? limitTable.scheduledMax.default
-    this.deadLetters = counts.dead
     this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
+  }
+
+  get outcomes(): number {
+    return this.#stored.outcomes
+  }
+
+  get events(): number {
+    return this.#stored.events
+  }
+
+  get deadEvents(): number {
+    return this.#stored.deadEvents ?? 0
+  }
+
+  get deadLetters(): number {
+    return this.#stored.dead
+  }
+
+  get followUps(): number {
+    return this.#stored.followUps ?? 0
   }
 
   /** Parked commands are not counted, because they do not delay other commands. */
@@ -142,7 +158,7 @@ export class AdmissionControl {
    * letters, and a dead letter is never deleted to free capacity.
    */
   refusalOf(command: string): HeadraceError | null {
-    if (this.#failingCommands.size === 0 || !this.#failingCommands.has(command)) return null
+    if (this.deadLetters < this.deadLettersMax || !this.#failingCommands.has(command)) return null
     return new HeadraceError(
       'queue-full',
       `There are ${this.deadLetters} dead letters, and '${command}' has added to them; deadLettersMax is ${this.deadLettersMax}. Redrive or drop some (headrace dlq ls), and send the command again.`,
@@ -150,13 +166,12 @@ export class AdmissionControl {
     )
   }
 
+  /** Home has already counted these dead letters. */
   deadLettersAdded(deadLetters: readonly Pick<DeadLetter, 'command'>[]): void {
-    for (const { command } of deadLetters) if (++this.deadLetters >= this.deadLettersMax) this.#failingCommands.add(command)
-  }
-
-  deadLettersRemoved(count: number): void {
-    this.deadLetters -= count
-    if (this.deadLetters < this.deadLettersMax) this.#failingCommands.clear()
+    if (deadLetters.length === 0) return
+    let count = this.deadLetters - deadLetters.length
+    if (count < this.deadLettersMax) this.#failingCommands.clear()
+    for (const { command } of deadLetters) if (++count >= this.deadLettersMax) this.#failingCommands.add(command)
   }
 
   adjustParked(commands: 1 | -1, bytes: number): void {

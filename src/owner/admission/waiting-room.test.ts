@@ -18,7 +18,7 @@ type Arrival = Partial<CommandMessage> & { readonly key?: string; readonly prior
 /** The next batch is already full, so every further request has to wait. A batch has four commands. */
 function crowded(options: Partial<Limits> = {}) {
   const limits = resolveOptions({ batchCommandsMax: 4, ...options }, {})
-  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
+  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, liveCounts: noCounts, blocked: [] })
   backlog.admission.decided = 1_000_000
   const replies: string[] = []
   const add = (id: string, { key = 'hot', priority, ...changes }: Arrival = {}): Required<Taken> => {

@@ -18,7 +18,7 @@ const definition = { name: 'thing.do', options: {} } as AnyCommand
 
 function createBacklog(options: Partial<Limits> = {}) {
   const limits = resolveOptions(options, {})
-  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
+  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, liveCounts: noCounts, blocked: [] })
   const received: string[] = []
   const add = (id: string, changes: Partial<CommandMessage> = {}): Taken => {
     const entry = entryFor(0, { callerId: id })

@@ -16,7 +16,7 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
-import type { BlockedKey, Entry, HomeCounts, KnownId, StoredOutcome } from '../../home/contract.ts'
+import type { BlockedKey, Entry, HomeCounts, KnownId, LiveCounts, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import type { Caller, CommandMessage, Taken } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -38,6 +38,7 @@ export interface BacklogOptions {
   readonly firstPosition: number
   readonly partition?: Pick<Partition, 'index' | 'count'> | undefined
   readonly counts: HomeCounts
+  readonly liveCounts: LiveCounts
   readonly suspects?: SuspectGroups
   readonly blocked: readonly BlockedKey[]
 }
@@ -89,11 +90,11 @@ export class Backlog {
   #hasUnread: boolean
   #wake: (() => void) | null = null
 
-  constructor({ limits, commands, firstPosition, partition, counts, suspects, blocked }: BacklogOptions) {
+  constructor({ limits, commands, firstPosition, partition, counts, liveCounts, suspects, blocked }: BacklogOptions) {
     this.#limits = limits
     this.#commands = commands
     this.#ready = new ReadyQueue(limits)
-    this.admission = new AdmissionControl(limits, counts)
+    this.admission = new AdmissionControl(limits, counts, liveCounts)
     this.#room = new WaitingRoom(limits, this.admission)
     this.#bulkQueue = new BulkQueue(limits.expectedWaitMsMax)
     this.callers = new WaitingCallers(this.admission)
@@ -496,8 +497,6 @@ export class Backlog {
     for (const retryDecision of result.retryDecisions) if (retryDecision.blocks) this.#blockedKeys.recordCause(retryDecision)
     for (const key of drained) this.#blockedKeys.continueOrFree(key)
     const decided = result.outcomes.size - result.repeated.size
-    this.admission.outcomes += decided
-    this.admission.events += result.events
     this.admission.deadLettersAdded(result.dead)
     this.admission.recordBatch(decided, ms)
     return replies

@@ -17,6 +17,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Segment } from './attempt-state.ts'
+import { forwardCall, interceptCalls } from '../../databases/sql/intercept-calls.ts'
 
 export interface ClosableHandles {
   readonly databases: Readonly<Record<string, Database>>
@@ -30,23 +31,15 @@ export function createClosableHandles({ databases, committed }: Pick<Segment, 'd
   let isOpen = true
   let lateReads = 0
   const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? allowUnawaited(read()) : new Promise(() => {}))
-  const handleOf = (name: string, database: Database): Database => ({
-    sql(text, ...values) {
-      if (isOpen) return database.sql(text, ...values)
-      return isPlainRead(text) ? lateRead(() => (committed(name) ?? database).sql(text, ...values)) : rejectAsClosed()
-    },
-    run: (...args) => (isOpen ? database.run(...args) : rejectAsClosed()),
-    selectIn(...args) {
-      if (isOpen) return database.selectIn(...args)
-      const [table, column, values, options] = args
+  const handleOf = (name: string, database: Database): Database =>
+    interceptCalls((method, args) => {
+      if (isOpen) return forwardCall(database, method, args)
+      if (method === 'sql' && isPlainRead(args[0] as TemplateStringsArray))
+        return lateRead(() => (committed(name) ?? database).sql(...(args as Parameters<Database['sql']>)))
+      if (method !== 'selectIn') return rejectAsClosed()
+      const [table, column, values, options] = args as Parameters<Database['selectIn']>
       return lateRead(() => (committed(name) ?? database).selectIn(table, column, values, { ...options, lock: false }))
-    },
-    insertMany: (...args) => (isOpen ? database.insertMany(...args) : rejectAsClosed()),
-    updateMany: (...args) => (isOpen ? database.updateMany(...args) : rejectAsClosed()),
-    addMany: (...args) => (isOpen ? database.addMany(...args) : rejectAsClosed()),
-    upsertMany: (...args) => (isOpen ? database.upsertMany(...args) : rejectAsClosed()),
-    deleteIn: (...args) => (isOpen ? database.deleteIn(...args) : rejectAsClosed()),
-  })
+    })
   const handles: Record<string, Database> = {}
   const shared = new Map<Database, Database>()
   for (const [name, database] of Object.entries(databases)) handles[name] = entryOf(shared, database, () => handleOf(name, database))

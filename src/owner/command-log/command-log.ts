@@ -14,7 +14,7 @@ import type { LogEngine, LogReader } from '../../components/log/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf, isTlsFailure } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { endOfTurn } from '../../std/async/coalescer.ts'
@@ -157,7 +157,6 @@ export class CommandLog {
     if (advance === null) return null
     const committed = (): void => {
       const passed = advance.committed()
-      this.#backlog.admission.deadEvents += advance.record.setAside?.length ?? 0
       crashPoint('log.after-commit')
       detach(this.#reader?.acknowledge?.(passed.filter(({ message }) => message !== null)))
     }
@@ -242,6 +241,6 @@ export class CommandLog {
   }
 
   #publishNotice(level: 'warn' | 'error', message: string, { code, details }: HeadraceError): void {
-    publish('headrace:notice', () => ({ app: this.#app, level, message, details: { ...details, code } }))
+    notify(this.#app, level, message, { ...details, code })
   }
 }

@@ -15,7 +15,7 @@ import type { Definition } from '../../app/definition.ts'
 import type { Caller, CommandMessage } from '../../link/contract.ts'
 import type { LogEntry, LogMessage } from '../../components/log/contract.ts'
 import { detach } from '../../std/async/detach.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 import { withAbort } from '../../std/async/timeout.ts'
@@ -296,6 +296,6 @@ export class LogMessageHandler {
 
   #warn(message: string, { code }: { readonly code: string }): void {
     this.#warnedAt = performance.now()
-    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message, details: { code } }))
+    notify(this.#dependencies.definition.name, 'warn', message, { code })
   }
 }

@@ -18,7 +18,7 @@
  * The partition is *settled* once it has delivered all messages that the queue accepted before the current lease began.
  * These include the messages that an earlier holder took but did not acknowledge.
  */
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { QueueLease, QueueMessage, QueueTopic } from '../../components/queue/contract.ts'
 import { isLeaseEndedError, startLeaseRenewal } from '../../components/queue/consumer/lease-renewal.ts'
@@ -182,7 +182,8 @@ export class CommandPartition {
         await this.#consume(lease)
       } catch (error) {
         failures += 1
-        if (failures === 2) this.#publishNotice('warn', `The queue cannot be read: ${errorMessage(error)}`)
+        if (failures === 2)
+          notify(this.#context.app, 'warn', `The queue cannot be read: ${errorMessage(error)}`, { partition: this.#context.partition })
         await pause(backoffMs(failures - 1, this.#context.retryBaseMs, this.#context.retryMaxMs), this.#lifetime.signal)
       }
     }
@@ -358,10 +359,5 @@ export class CommandPartition {
   async #waitUntilDrained(session: LeaseSession): Promise<void> {
     const isOver = (): boolean => session.lifetime.isClosed || this.#draining.isClosed
     while ((session.openDeliveries > 0 || session.acknowledgements.isBusy) && !isOver()) await pause(drainPollMs, session.lifetime.signal)
-  }
-
-  #publishNotice(level: 'warn' | 'error', message: string): void {
-    const { app, partition } = this.#context
-    publish('headrace:notice', () => ({ app, level, message, details: { partition } }))
   }
 }

@@ -459,7 +459,14 @@ describe('a command in a queue', () => {
       },
       waitingAmong: { value: (ids: string[]) => home.waitingAmong(ids) },
     }) as Home
-    const backlog = new Backlog({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
+    const backlog = new Backlog({
+      limits: options,
+      commands,
+      firstPosition: 1,
+      counts: await home.counts(),
+      liveCounts: home.liveCounts,
+      blocked: [],
+    })
     // Pause the deliveries. The command then stays in the queue, while its outcome is in home.
     await at.topic.setPaused('apply', true)
     const queue = await CommandQueue.open(at.engine(), { definition, backlog, home: failing, checkOwnership: undefined, watch: undefined })

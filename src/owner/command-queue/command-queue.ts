@@ -18,7 +18,7 @@ import { offerDeadMessages } from '../../components/queue/inspect.ts'
 import { checkQueueLimits } from '../../components/queue/options.ts'
 import { type Published, TopicProducer } from '../../components/queue/producer/topic-producer.ts'
 import { pollMs, SustainedFailure } from '../../std/async/health-probe.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -282,11 +282,11 @@ export class CommandQueue {
   #warnOfForeignLease(): void {
     if (this.#hasWarnedOfForeignLease) return
     this.#hasWarnedOfForeignLease = true
-    publish('headrace:notice', () => ({
-      app: this.#definition.name,
-      level: 'warn',
-      message: `Partitions of the topic '${this.#topic.name}' are held by another process, or by a process that died a moment ago. This node keeps requesting them until they are free.`,
-    }))
+    notify(
+      this.#definition.name,
+      'warn',
+      `Partitions of the topic '${this.#topic.name}' are held by another process, or by a process that died a moment ago. This node keeps requesting them until they are free.`,
+    )
   }
 }
 

@@ -20,7 +20,7 @@ it('finds an event behind the backlog of a blocked topic without reading the bac
       return events
     },
   }
-  const feed = new EventFeed(counting, new Set(['full', 'news']), () => {})
+  const feed = new EventFeed(counting, new Set(['full', 'news']))
   const drain = async (passedOver: string[]): Promise<string[]> => {
     const ids: string[] = []
     for (let page = await feed.readPage(passedOver); page.hasMore || page.items.length > 0; page = await feed.readPage(passedOver)) {

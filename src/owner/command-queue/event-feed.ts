@@ -20,9 +20,6 @@ const skipMax = 10_000
 
 export type EventHome = Pick<Home, 'events' | 'skipEvents' | 'deleteEvents' | 'markEvents' | 'isOwned'>
 
-/** Receives the change in the number of waiting events and the change in the number of dead events. A change may be negative. */
-export type EventCountListener = (waiting: number, setAside: number) => void
-
 interface TopicBuffer {
   events: QueuedEvent[]
   characters: number
@@ -36,7 +33,6 @@ interface TopicBuffer {
 export class EventFeed implements Feed<QueuedEvent> {
   readonly #home: EventHome
   readonly #declared: ReadonlySet<string>
-  readonly #onCountChange: EventCountListener
   readonly #buffers = new Map<string, TopicBuffer>()
   /** The events that were redriven since the last page was read. Their buffers must still be rewound. */
   readonly #redriven: Pick<QueuedEvent, 'n' | 'topic'>[] = []
@@ -50,12 +46,11 @@ export class EventFeed implements Feed<QueuedEvent> {
    * With `fullPages`, one read from home can fill a page. It is set when events go to a log, where each page costs a
    * transaction.
    */
-  constructor(home: EventHome, declared: ReadonlySet<string>, onCountChange: EventCountListener, fullPages = false) {
+  constructor(home: EventHome, declared: ReadonlySet<string>, fullPages = false) {
     this.#readLimit = fullPages ? bufferEventsMax : defaultReadMax
     this.#readMax = this.#readLimit
     this.#home = home
     this.#declared = declared
-    this.#onCountChange = onCountChange
   }
 
   async readPage(skippedTopics: readonly string[]): Promise<FeedPage<QueuedEvent>> {
@@ -73,21 +68,17 @@ export class EventFeed implements Feed<QueuedEvent> {
   async remove(events: readonly QueuedEvent[]): Promise<void> {
     await this.#home.deleteEvents(events.map(({ n }) => n))
     this.#removeFromBuffers(events)
-    this.#onCountChange(-events.length, 0)
   }
 
   async moveToDeadLetters(refused: readonly RefusedItem<QueuedEvent>[]): Promise<void> {
     await this.#home.markEvents(refused.map(({ item, refusal }) => ({ ...item, refusal })))
     this.#removeFromBuffers(refused.map(({ item }) => item))
-    this.#onCountChange(-refused.length, refused.length)
   }
 
   /** The events keep their original positions. Returns how many of them were still dead events. */
   async redrive(events: readonly QueuedEvent[]): Promise<number> {
     try {
-      const count = await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
-      this.#onCountChange(count, -count)
-      return count
+      return await this.#home.markEvents(events.map((event) => ({ ...event, refusal: undefined })))
     } finally {
       // Read the events again even after an error, because a failed call may still have taken effect.
       for (const { n, topic } of events) this.#redriven.push({ n, topic })

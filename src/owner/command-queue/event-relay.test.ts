@@ -38,14 +38,7 @@ it('deletes every published event, including an event that is published while a 
       },
     }),
   } as unknown as QueueEngine
-  let forgotten = 0
-  const relay = await EventRelay.open(
-    { app: 'shop', target: { engine, topics: { quick: {}, slow: {} } }, failFast: true },
-    home,
-    (more) => {
-      forgotten -= more
-    },
-  )
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { quick: {}, slow: {} } }, failFast: true }, home)
   onTestFinished(() => relay.close())
   await expect.poll(() => forgetting.length).toBe(1)
   slow.resolve()
@@ -54,7 +47,7 @@ it('deletes every published event, including an event that is published while a 
   forgetting[0]?.resolve()
   await expect.poll(() => forgetting.length).toBe(2)
   forgetting[1]?.resolve()
-  await expect.poll(() => [events, forgotten]).toEqual([[], 2])
+  await expect.poll(() => events).toEqual([])
 })
 
 it('lets no event overtake an earlier event of its key whose publication has failed', async () => {
@@ -75,7 +68,7 @@ it('lets no event overtake an earlier event of its key whose publication has fai
     return messages.map(({ id }) => published.push(id) && 'kept')
   }
   const engine = { declare: async () => ({ partitions: 1, append }) } as unknown as QueueEngine
-  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: true }, home, () => {})
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: true }, home)
   onTestFinished(() => relay.close())
   await expect.poll(() => calls).toBe(1)
   const read = vi.spyOn(home, 'events')
@@ -93,12 +86,13 @@ it('yields to the event loop while it sets a backlog of events aside', async () 
     skipEvents,
     events: async (limit, after = 0) => events.slice(after, after + limit),
     async deleteEvents() {},
-    markEvents,
+    async markEvents(marked) {
+      waiting -= marked.length
+      return marked.length
+    },
   }
   const turned = new Promise((resolve) => setImmediate(() => resolve(waiting)))
-  const relay = await EventRelay.open({ app: 'shop', target: null, failFast: true }, home, (more) => {
-    waiting += more
-  })
+  const relay = await EventRelay.open({ app: 'shop', target: null, failFast: true }, home)
   onTestFinished(() => relay.close())
   expect(await turned).toBeGreaterThan(0)
   await expect.poll(() => waiting, { interval: 5 }).toBe(0)
@@ -118,7 +112,7 @@ it('publishes an event whose redrive took effect but returned an error', async (
     },
   }
   const engine = { declare: async () => ({ partitions: 1, append: async () => ['kept'] }) } as unknown as QueueEngine
-  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: true }, home, () => {})
+  const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: true }, home)
   onTestFinished(() => relay.close())
   expect(await codeOf(relay.redrive(1))).toBe('engine-failed')
   await expect.poll(() => events, { interval: 5 }).toEqual([])
@@ -147,7 +141,7 @@ describe('while the event queue cannot be opened,', () => {
         return { append: async (messages: readonly NewMessage[]) => messages.map(({ id }) => published.push(id) && 'kept') }
       },
     } as unknown as QueueEngine
-    const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast }, home, () => {})
+    const relay = await EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast }, home)
     onTestFinished(() => relay.close())
     return published
   }
@@ -175,7 +169,7 @@ describe('while the event queue cannot be opened,', () => {
     }
     vi.useFakeTimers({ toFake: ['setTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
-    const opening = EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: false }, home, () => {})
+    const opening = EventRelay.open({ app: 'shop', target: { engine, topics: { placed: {} } }, failFast: false }, home)
     await vi.advanceTimersByTimeAsync(10_000)
     const relay = await opening
     const closing = relay.close()

@@ -12,13 +12,13 @@ import { topicLimitTable } from '../../components/queue/options.ts'
 import { type OpenTopic, RelayAppender, type RelaySender } from '../../components/queue/outbox/relay-appender.ts'
 import { type BlockedTopic, Relay } from '../../components/queue/outbox/relay.ts'
 import { checkBounds } from '../../std/options/bounds.ts'
-import { listen, publish } from '../../std/diagnostics.ts'
+import { listen, notify } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { LogEventPublisher } from '../command-log/event-publisher.ts'
-import { type EventCountListener, EventFeed, type EventHome } from './event-feed.ts'
+import { EventFeed, type EventHome } from './event-feed.ts'
 
 /** The longest time that startup waits for the topics to be declared. Commands are applied only after this wait. */
 const declareMsMax = 2_000
@@ -57,8 +57,8 @@ export class EventRelay {
    * unavailable, events wait, but commands do not. Throws only if `failFast` is set and the engine reports a permanent
    * error.
    */
-  static async open(queue: EventRelayOptions, home: EventHome, onCountChange: EventCountListener): Promise<EventRelay> {
-    const relay = new EventRelay(queue, home, onCountChange)
+  static async open(queue: EventRelayOptions, home: EventHome): Promise<EventRelay> {
+    const relay = new EventRelay(queue, home)
     const throwTimeout = (): never => {
       throw new HeadraceError('engine-timeout')
     }
@@ -70,12 +70,12 @@ export class EventRelay {
         await relay.close()
         throw error
       }
-      relay.#publishNotice('warn', `Events wait until their queue accepts them: ${errorMessage(error)}`)
+      notify(relay.#app, 'warn', `Events wait until their queue accepts them: ${errorMessage(error)}`)
     }
     return relay
   }
 
-  private constructor({ app, partition, target, source = null }: EventRelayOptions, home: EventHome, onCountChange: EventCountListener) {
+  private constructor({ app, partition, target, source = null }: EventRelayOptions, home: EventHome) {
     this.#app = app
     this.#home = home
     const logs = new Map<string, LogEngine>()
@@ -88,17 +88,18 @@ export class EventRelay {
         else logs.delete(name)
     }
     this.#logPublisher = new LogEventPublisher(app, home, logs, partition)
-    this.#feed = new EventFeed(home, new Set([...this.#declare.keys(), ...logs.keys()]), onCountChange, isLog(target?.engine))
+    this.#feed = new EventFeed(home, new Set([...this.#declare.keys(), ...logs.keys()]), isLog(target?.engine))
     this.#relay = new Relay(this.#feed, (closed) => this.#createSender(closed), {
       onTopicBlocked: (topic, { message }) =>
-        this.#publishNotice('warn', `Events cannot be published to '${topic}' and are waiting: ${message}`),
+        notify(this.#app, 'warn', `Events cannot be published to '${topic}' and are waiting: ${message}`),
       onDeadLetters: (count, { item, refusal }) =>
-        this.#publishNotice(
+        notify(
+          this.#app,
           'error',
           `Events of '${item.topic}' were moved to the dead events (${count}): ${refusal.message} See headrace dlq ls --events.`,
         ),
       onFeedError: ({ message }, failures) => {
-        if (failures === 2 && !this.#lifetime.isClosed) this.#publishNotice('warn', `Events cannot be read and are waiting: ${message}`)
+        if (failures === 2 && !this.#lifetime.isClosed) notify(this.#app, 'warn', `Events cannot be read and are waiting: ${message}`)
       },
     })
   }
@@ -177,10 +178,6 @@ export class EventRelay {
     const topic = await this.#lifetime.untilClosed(declaring)
     const { partitions, isFirstFormat = false } = topic
     return { partitions, isFirstFormat, append: (messages) => this.#lifetime.untilClosed(topic.append(messages)) }
-  }
-
-  #publishNotice(level: 'warn' | 'error', message: string): void {
-    publish('headrace:notice', () => ({ app: this.#app, level, message }))
   }
 }
 

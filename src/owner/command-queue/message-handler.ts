@@ -15,7 +15,7 @@ import { partitionOfKey } from '../../components/queue/partition.ts'
 import { TopicProducer } from '../../components/queue/producer/topic-producer.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import type { AcceptedCommand, ValidatedCommand } from '../admission/validate.ts'
@@ -202,7 +202,7 @@ export class QueueMessageHandler {
   }
 
   #warn(text: string, { id }: QueueMessage, { code }: HeadraceError): void {
-    publish('headrace:notice', () => ({ app: this.#definition.name, level: 'warn', message: text, details: { id, code } }))
+    notify(this.#definition.name, 'warn', text, { id, code })
   }
 
   /** The original message is acknowledged once the copy is stored. */

@@ -28,7 +28,7 @@ export async function closeEngines({ queue, log = null, events, eventLog = null,
  * permanent error.
  */
 export async function openQueues(dependencies: CommandQueueDependencies & CommandLogDependencies, isFirst: boolean): Promise<Queues> {
-  const { definition, backlog, home } = dependencies
+  const { definition, home } = dependencies
   const { name, queue, log: source = null } = definition
   let commands: CommandQueue | null = null
   let log: CommandLog | null = null
@@ -42,10 +42,6 @@ export async function openQueues(dependencies: CommandQueueDependencies & Comman
     relay = await EventRelay.open(
       { app: name, partition: definition.partition?.index, target: targetOf(definition), source, failFast: isFirst },
       home,
-      (waitingDelta, deadDelta) => {
-        backlog.admission.events += waitingDelta
-        backlog.admission.deadEvents += deadDelta
-      },
     )
     if (queue !== null) commands = await CommandQueue.open(queue, dependencies)
     if (source !== null) log = await CommandLog.open(source, dependencies, isFirst)

@@ -3,7 +3,7 @@
  * tables and commands at most once a minute.
  */
 import { isSnapshotConflict } from '../../databases/failure-contract.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify, publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command.ts'
 
@@ -57,6 +57,6 @@ export class ConflictLog {
       ? "Under 'repeatable read' and 'serializable' a batch cannot wait for a row that other transactions change. Use the isolation level 'read committed'."
       : "Lock tables in the same order as the rest of the app, and keep the app's transactions short."
     const message = `Other transactions hold rows that commands need: ${details.commands.join(', ')} backed off ${summary.conflicts} times in ${Math.ceil((now - summary.since) / 1_000)} s${where}. These commands, and later commands of their keys, wait until the rows are free. ${remedy}`
-    publish('headrace:notice', () => ({ app, level: 'warn', message, details }))
+    notify(app, 'warn', message, details)
   }
 }

@@ -14,7 +14,7 @@ import type { ScheduleView } from '../../link/follow-up-contract.ts'
 import type { ScheduleRecord } from '../../components/queue/schedules/schedule-contract.ts'
 import { dueRule, startRule } from '../../components/queue/schedules/schedule-record.ts'
 import { endedMessage, type ScheduleTimes, scheduleTimes } from '../../components/queue/schedules/schedule-times.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { formatZonedTime } from '../../std/text/format.ts'
@@ -60,15 +60,8 @@ export function announceSchedules(definition: Definition, now: number): void {
   const times = schedules.flatMap(({ name, nextAt, timezone }) =>
     nextAt === null ? [] : [`'${name}' on ${formatZonedTime(nextAt, timezone)}`],
   )
-  if (times.length > 0)
-    publish('headrace:notice', () => ({
-      app,
-      level: 'info',
-      message: `The schedules fire next: ${times.join(', ')}.`,
-      details: { schedules },
-    }))
-  for (const { name, cron, nextAt } of schedules)
-    if (nextAt === null) publish('headrace:notice', () => ({ app, level: 'warn', message: endedMessage(name, cron) }))
+  if (times.length > 0) notify(app, 'info', `The schedules fire next: ${times.join(', ')}.`, { schedules })
+  for (const { name, cron, nextAt } of schedules) if (nextAt === null) notify(app, 'warn', endedMessage(name, cron))
 }
 
 const commandOf = ({ commands }: Definition, { command }: Schedule): AnyCommand => commands.get(command.name) as AnyCommand

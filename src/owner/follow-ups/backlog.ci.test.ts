@@ -16,7 +16,7 @@ import { entryOf } from '../command.ts'
 
 test('a command from the queue does not overtake a follow-up that arrived while the memory was full', () => {
   const limits = resolveOptions({ memoryCommandsMax: 16, batchCommandsMax: 16 }, {})
-  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
+  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, liveCounts: noCounts, blocked: [] })
   const accepted = { command: null, key: 'k', id: 'id', digest: '', acceptedAt: 0 }
   const message = {
     command: 'c',

@@ -12,7 +12,7 @@ import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 import type { NamedFollowUp } from '../../link/partition-contract.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { detach } from '../../std/async/detach.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 
 /** An owner looks up this many cancels of each command without a pause. */
 const firstLookupsMax = 4
@@ -118,6 +118,6 @@ export class CancelSampler implements CancelChecker {
   }
 
   #log({ check, found, remedy, details }: Finding): void {
-    publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message: `${found} ${remedy}`, details: { ...details, check } }))
+    notify(this.#app, 'warn', `${found} ${remedy}`, { ...details, check })
   }
 }

@@ -16,7 +16,7 @@ import { applyLane, type FollowUpSummary, type StoredFollowUp } from '../../home
 import type { PerformHost, PerformRunner } from '../../link/perform-contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { pluralize } from '../../std/text/format.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import type { Command } from '../command.ts'
@@ -120,12 +120,16 @@ export class FollowUps implements BatchFollowUps {
     for (const { lane, command, count } of groups) {
       for (const queue of loaded.queuePairOf(lane).queues) queue.rewind()
       if (!definition.commands.has(command))
-        this.#warn(
+        notify(
+          definition.name,
+          'warn',
           `Home has ${pluralize(count, 'follow-up')} of '${command}', which this app does not define. An hour after they are due, they become dead letters.`,
         )
     }
     if (this.performs.isPaused)
-      this.#warn(
+      notify(
+        definition.name,
+        'warn',
         'Home is a restored or moved copy, so perform is not called. If this is the live app, run headrace scheduled allow-perform.',
       )
   }
@@ -217,7 +221,7 @@ export class FollowUps implements BatchFollowUps {
     const plan = this.#newPlan()
     for (const entry of entries) plan.accept(entry)
     const { changes } = plan
-    return changes === undefined ? null : { changes, committed: () => this.#committed(plan) }
+    return changes === undefined ? null : { changes, committed: () => plan.committed() }
   }
 
   prepare({ sends, finished, parked, dead }: BatchEffects): PreparedChanges | null {
@@ -239,7 +243,7 @@ export class FollowUps implements BatchFollowUps {
       this.#hasCommitted = true
       this.#mustRecordLocation = false
       schedulesCommitted?.()
-      this.#committed(plan)
+      plan.committed()
       this.onStored(changes.insert)
       this.performs.started(plan.started)
       this.placeholders.resume(plan.accepted)
@@ -251,12 +255,6 @@ export class FollowUps implements BatchFollowUps {
 
   #newPlan(): CommitPlan {
     return new CommitPlan(this.loaded, () => this.#dependencies.backlog.nextPosition(), this.now())
-  }
-
-  #committed(plan: CommitPlan): void {
-    const { home, backlog } = this.#dependencies
-    plan.committed()
-    backlog.admission.followUps = home.followUps.count()
   }
 
   /** Ends an iteration of the loop. Returns true if `flush` must follow, because no batch has committed the pending changes. */
@@ -286,9 +284,7 @@ export class FollowUps implements BatchFollowUps {
 
   /** Records that the row of a follow-up has been deleted for an operator. */
   deleted(number: number): void {
-    const { home, backlog } = this.#dependencies
     this.loaded.forget(number)
-    backlog.admission.followUps = home.followUps.count()
   }
 
   /** The loop must go on while home is unavailable, because it has to answer the callers. */
@@ -308,9 +304,5 @@ export class FollowUps implements BatchFollowUps {
   /** Admits no more follow-ups. The ends of calls are still stored. */
   stop(): void {
     this.#lifetime.end()
-  }
-
-  #warn(message: string): void {
-    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message }))
   }
 }

@@ -13,7 +13,7 @@
 import type { Definition } from '../../app/definition.ts'
 import type { Home } from '../../home/contract.ts'
 import { type FollowUpFailure, isOutgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { type ValidatedCommand, validateAs } from '../admission/validate.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import { messageHashOf, type QueueWatch } from '../command-queue/poison-messages.ts'
@@ -136,7 +136,7 @@ export class FollowUpLoader {
     if (this.#warnedCommands.has(row.command)) return
     this.#warnedCommands.add(row.command)
     const message = `Follow-ups of '${row.command}' are due, and cannot be applied: ${failure.message} They become dead letters after an hour.`
-    publish('headrace:notice', () => ({ app: definition.name, level: 'warn', message }))
+    notify(definition.name, 'warn', message)
   }
 
   /** Postpones a follow-up that is about to be admitted, and returns true, if its key or its command is at a limit. */

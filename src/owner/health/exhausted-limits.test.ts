@@ -46,7 +46,8 @@ describe('a limit', () => {
     vi.useFakeTimers({ toFake: ['performance'] })
     afterTest(() => vi.useRealTimers())
     const { options } = createNotesApp({ eventsMax: 1_000, deadEventsMax: 10, deadLettersMax: 1, waitingBytesMax: 100_000 }).app.definition
-    const load = new AdmissionControl(options, { ...noCounts, ...counts })
+    const stored = { ...noCounts, ...counts }
+    const load = new AdmissionControl(options, stored, stored)
     const limits = new ExhaustedLimits(options, load, ['a', 'b'])
     const pass = (seconds: number, each = () => {}): void => {
       for (let second = 0; second < seconds; second++) {
@@ -55,7 +56,7 @@ describe('a limit', () => {
         limits.poll()
       }
     }
-    return { load, limits, pass }
+    return { load, stored, limits, pass }
   }
 
   it.each([
@@ -74,9 +75,11 @@ describe('a limit', () => {
   })
 
   it('on dead letters makes the app unready only if it refuses every command name of the app', () => {
-    const { load, limits } = full({})
+    const { load, stored, limits } = full({})
+    stored.dead = 1
     load.deadLettersAdded([{ command: 'a' }])
     expect(limits.reason).toBeNull()
+    stored.dead = 2
     load.deadLettersAdded([{ command: 'b' }])
     expect(limits.reason).toContain('deadLettersMax')
   })

@@ -176,6 +176,7 @@ async function redriveOrDrop(home: Home, model: Model, random: Random): Promise<
 
 async function assertMatchesModel(home: Home, model: Model): Promise<void> {
   assert.deepEqual(await home.counts(), model.counts())
+  assert.partialDeepStrictEqual(model.counts(), { ...home.liveCounts })
   assert.deepEqual(await home.read(everything), model.ordered(model.waiting))
   for (const key of keys) assert.deepEqual(await home.parked(allOf(key)), model.ordered(model.parked, key))
   assert.deepEqual(

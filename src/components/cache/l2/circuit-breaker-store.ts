@@ -3,7 +3,7 @@
  * null to indicate that the store is unavailable. A call never rejects.
  */
 import type { CacheStore } from '../contract.ts'
-import { publish } from '../../../std/diagnostics.ts'
+import { notify } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { detach } from '../../../std/async/detach.ts'
@@ -89,11 +89,7 @@ export class CircuitBreakerStore {
   #recordSuccess(): void {
     this.lastError = null
     if (!this.#breaker.recordSuccess()) return
-    publish('headrace:notice', () => ({
-      app: this.#core.name,
-      level: 'info',
-      message: `The cache store ${this.driver.name} is available again.`,
-    }))
+    notify(this.#core.name, 'info', `The cache store ${this.driver.name} is available again.`)
     this.#onRecovered()
   }
 
@@ -102,11 +98,11 @@ export class CircuitBreakerStore {
     this.lastError = error
     this.#core.stats.storeErrors++
     if (!this.#breaker.recordFailure()) return
-    publish('headrace:notice', () => ({
-      app: this.#core.name,
-      level: 'warn',
-      message: `The cache store ${this.driver.name} does not answer, so reads go to the database until the store is available again: ${errorMessage(error)}`,
-    }))
+    notify(
+      this.#core.name,
+      'warn',
+      `The cache store ${this.driver.name} does not answer, so reads go to the database until the store is available again: ${errorMessage(error)}`,
+    )
   }
 }
 

@@ -6,7 +6,7 @@
  * fetches the era again periodically.
  */
 import { detach } from '../../../std/async/detach.ts'
-import { publish } from '../../../std/diagnostics.ts'
+import { notify } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { CacheCore } from '../core.ts'
 import type { LocalState } from '../local-state.ts'
@@ -104,7 +104,7 @@ export class NamespaceEras {
       `The cache namespace '${namespace}' is in use with the serializer '${serializer}', but this app has '${serializerId}'. Use another namespace or the same serializer. Until then, the reads of this app bypass the shared store.`,
     )
     const { message } = this.conflictError
-    publish('headrace:notice', () => ({ app: this.#core.name, level: 'error', message }))
+    notify(this.#core.name, 'error', message)
     return false
   }
 

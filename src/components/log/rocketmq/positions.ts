@@ -16,7 +16,7 @@
  * Reading stops as soon as the gap is found. The report waits for the commit, because a replaced owner also sees
  * offsets jump, over the messages that its successor has read. A replaced owner cannot commit.
  */
-import { publish } from '../../../std/diagnostics.ts'
+import { notify } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { digestOf } from '../../../std/hash.ts'
 import { type LogEntry, type ReaderOptions, rocketmqLanePrefix } from '../contract.ts'
@@ -94,9 +94,9 @@ export class Positions {
         this.#store(gapLane, gap)
         return null
       }
-      this.#publishNotice('error', `${gap}. Reading continues, because passGap allows it.`)
+      notify(this.#options.app, 'error', `${gap}. Reading continues, because passGap allows it.`)
     } else if (known === undefined && offset > 0)
-      this.#publishNotice('info', `Reading of ${queue} starts at offset ${offset}. Home has no record of the earlier messages.`)
+      notify(this.#options.app, 'info', `Reading of ${queue} starts at offset ${offset}. Home has no record of the earlier messages.`)
     const position = `${offset + 1}:${Math.max(storedAt, newestAt)}`
     this.#latest.set(laneOf(queue), position)
     this.#advancedQueues.add(queue)
@@ -111,7 +111,8 @@ export class Positions {
     const readAt = this.#latest.get(laneOf(brokerTopic))
     const unreadMs = now - Number(readAt ?? now)
     if (unreadMs > unreadMsMax)
-      this.#publishNotice(
+      notify(
+        this.#options.app,
         'warn',
         `${brokerTopic} was not read for about ${Math.floor(unreadMs / hourMs)} hours. If the broker's fileReservedTime is shorter, RocketMQ may have deleted unread commands. A queue that has lost all of its messages shows the gap only with its next message.`,
       )
@@ -125,10 +126,6 @@ export class Positions {
   #store(lane: string, position: string): void {
     this.#latest.set(lane, position)
     this.#entries.push({ lane, position, message: null })
-  }
-
-  #publishNotice(level: 'info' | 'warn' | 'error', message: string): void {
-    publish('headrace:notice', () => ({ app: this.#options.app, level, message }))
   }
 }
 

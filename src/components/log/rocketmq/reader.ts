@@ -8,7 +8,7 @@
 import { closedError, type Session } from '../../../connections/rocketmq/session.ts'
 import { pause } from '../../../std/async/backoff.ts'
 import { detach } from '../../../std/async/detach.ts'
-import { publish } from '../../../std/diagnostics.ts'
+import { notify } from '../../../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../../../std/errors/errors.ts'
 import { groupBy } from '../../../std/collections/group-by.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
@@ -68,7 +68,7 @@ export class RocketmqReader implements LogReader {
     if (deliveries.length === 0) throw (joins[0] as PromiseRejectedResult).reason
     if (Math.min(...deliveries) < deliveriesMin) {
       const message = `The RocketMQ group '${options.group}' stops retrying a command after ${Math.min(...deliveries)} deliveries, and later commands then overtake that command. Raise the limit with mqadmin updateSubGroup and -o true -r 1000000.`
-      publish('headrace:notice', () => ({ app: options.app, level: 'warn', message }))
+      notify(options.app, 'warn', message)
     }
     return reader
   }

@@ -17,7 +17,7 @@
 import { EventEmitter } from 'node:events'
 import type { Socket } from 'node:net'
 import { type ChannelModel, connect } from 'amqplib'
-import { publish } from '../../../std/diagnostics.ts'
+import { notify } from '../../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../../std/errors/errors.ts'
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
 import { type Deferred, deferred } from '../../../std/async/deferred.ts'
@@ -203,7 +203,9 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
       if (error !== undefined && !this.isClosed) {
         this.#lastError = connectError(this.#options.target, error)
         if (isChannelLimit(error)) this.#warnOfLimit(this.#lastError)
-        this.#publishNotice(
+        notify(
+          'rabbitmq',
+          'warn',
           `The ${this.#role} connection to RabbitMQ at ${this.#options.target.address} was lost: ${this.#options.target.redact(errorMessage(error))}`,
         )
       }
@@ -211,7 +213,9 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     })
     model.on('blocked', (reason) => {
       this.#blockedReason = this.#options.target.redact(reason)
-      this.#publishNotice(
+      notify(
+        'rabbitmq',
+        'warn',
         `RabbitMQ at ${this.#options.target.address} is not accepting messages: ${this.#blockedReason}. Free up memory or disk space on the broker. Publishing then resumes automatically.`,
       )
       this.emit('blocked')
@@ -233,10 +237,6 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
   #warnOfLimit({ message }: HeadraceError): void {
     if (!this.#hasWarnedOfLimit) process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_CHANNEL_LIMIT' })
     this.#hasWarnedOfLimit = true
-  }
-
-  #publishNotice(message: string): void {
-    publish('headrace:notice', () => ({ app: 'rabbitmq', level: 'warn', message }))
   }
 }
 

@@ -16,6 +16,7 @@ import { failedBegins } from '../../../databases/failure-contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Branch, BranchStart } from '../../../databases/participant-contract.ts'
 import type { Deployment } from './deployment-databases.ts'
+import { forwardCall, interceptCalls } from '../../../databases/sql/intercept-calls.ts'
 
 export interface AbortVote {
   readonly participant: string
@@ -79,17 +80,7 @@ export class Branches {
         details: { database: name },
       })
     }
-    const call = <T>(method: (database: Database) => Promise<T>): Promise<T> => this.#call(name, (branch) => method(branch.database))
-    const handle: Database = {
-      sql: (text, ...values) => call((database) => database.sql(text, ...values)) as Promise<never>,
-      run: (query) => call((database) => database.run(query)) as Promise<never>,
-      selectIn: (table, column, values, options) => call((database) => database.selectIn(table, column, values, options)) as Promise<never>,
-      insertMany: (table, rows, options) => call((database) => database.insertMany(table, rows, options)),
-      updateMany: (table, key, rows) => call((database) => database.updateMany(table, key, rows)),
-      addMany: (table, key, rows) => call((database) => database.addMany(table, key, rows)),
-      upsertMany: (table, key, rows, options) => call((database) => database.upsertMany(table, key, rows, options)),
-      deleteIn: (table, column, values) => call((database) => database.deleteIn(table, column, values)),
-    }
+    const handle = interceptCalls((method, args) => this.#call(name, (branch) => forwardCall(branch.database, method, args)))
     this.#handles.set(name, handle)
     return handle
   }

@@ -35,7 +35,7 @@ import { valueRefusedError } from '../../../std/errors/value-refused.ts'
 import { allRows, type BindValue, exactRows, isSafe, narrowInteger, semicolons } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
-import { type PackedRows, packRows, withoutColumns } from './flattened-row-values.ts'
+import { type PackedRows, rowOf, withoutColumns } from './flattened-row-values.ts'
 import { isCheckFailure, type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
 import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
 import { WholeReal, withTimeValues } from '../catalog/time-defaults.ts'
@@ -96,7 +96,7 @@ export class DatabaseMethods {
   }
 
   /** Returns the rows for a read, and the number of changed rows for a write. */
-  run(call: PackedCall): PackedRows | number {
+  run(call: PackedCall): Row[] | number {
     switch (call.method) {
       case 'sql':
         return this.#sql(call)
@@ -139,12 +139,11 @@ export class DatabaseMethods {
     }
   }
 
-  #sql(call: SqlCall): PackedRows {
+  #sql(call: SqlCall): Row[] {
     if (call.orm === undefined) {
       const { columns, rows } = this.#runSql(call)
-      const values: SqlValue[] = []
-      for (const row of rows) for (const value of row) values.push(value)
-      return { columns: distinctNames(columns.map(({ name }) => name)), values, isUniform: true }
+      const names = distinctNames(columns.map(({ name }) => name))
+      return rows.map((row) => rowOf(names, row))
     }
     const orm = ormOptionsFor('sqlite', call.orm, this.#name)
     try {
@@ -154,7 +153,7 @@ export class DatabaseMethods {
       // A constraint with ON CONFLICT ROLLBACK ends the whole transaction.
       if (!(this.#database.isTransaction && recoverInSavepoint(orm, error))) throw error
     }
-    return packRows([])
+    return []
   }
 
   #runSql(call: SqlCall): SqliteOrmResult {
@@ -192,7 +191,7 @@ export class DatabaseMethods {
     return this.#legacyKeys.forLookup(table, columns, { columns, values: [...new Set(values)], isUniform: true })
   }
 
-  #selectIn(table: string, column: string, keyValues: readonly SqlValue[], options: InternalSelectOptions): PackedRows {
+  #selectIn(table: string, column: string, keyValues: readonly SqlValue[], options: InternalSelectOptions): Row[] {
     const keys = this.#keysIn(table, column, keyValues)
     const { values } = keys
     const head = `select ${this.#selectList(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
@@ -212,34 +211,33 @@ export class DatabaseMethods {
    * Selects rows with one query per key, without duplicates. Two keys match either the same rows or disjoint rows, so
    * the first row that a key matches shows whether its rows are already in the result.
    */
-  #selectByKeys(table: string, keys: PackedRows, options: InternalSelectOptions): PackedRows {
+  #selectByKeys(table: string, keys: PackedRows, options: InternalSelectOptions): Row[] {
     const by = keys.columns.map((column) => this.#names.column(column))
     const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
     const text = `select ${this.#selectList(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
     return this.#withStatement(text, (statement) => {
       const seen = new Set<unknown>()
-      const values: (SqlValue | undefined)[] = []
-      let columns: readonly string[] = []
-      let rowsLeft = options.limit ?? Number.POSITIVE_INFINITY
-      for (let start = 0; start < keys.values.length && rowsLeft > 0; start += by.length) {
+      const rows: Row[] = []
+      let columns: string[] | undefined
+      const limit = options.limit ?? Number.POSITIVE_INFINITY
+      for (let start = 0; start < keys.values.length && rows.length < limit; start += by.length) {
         const key = keys.values.slice(start, start + by.length)
-        const found = rowsOf(
+        const found = exactRows(
           this.#database,
           statement,
           keys.columns.map((column, position) => toParameter(key[position], column)),
         )
-        const keyAt = found.columns.length - 1
-        if (keyAt < 0 || seen.has(found.values[keyAt])) continue
-        seen.add(found.values[keyAt])
-        columns = found.columns
-        rowsLeft -= found.values.length / columns.length
-        for (let at = 0; at < found.values.length; at++) if (at % columns.length !== keyAt) values.push(found.values[at])
+        const [first] = found
+        if (first === undefined || seen.has(first.headrace_key)) continue
+        seen.add(first.headrace_key)
+        columns ??= Object.keys(first).slice(0, -1)
+        for (const row of found) rows.push(plainRow(columns, row))
       }
-      return { columns: columns.slice(0, -1), values, isUniform: true }
+      return rows
     })
   }
 
-  #selectEach({ table, selections, options }: SelectionsCall): PackedRows {
+  #selectEach({ table, selections, options }: SelectionsCall): Row[] {
     const position = selections.length === 1 ? '' : `, ? as ${positionsColumn}`
     const head = `select ${options.isCount === true ? 'count(*) as n' : this.#selectList(options)}${position} from ${this.#names.table(table)} as t`
     let notNull: readonly Row[] | undefined
@@ -274,9 +272,9 @@ export class DatabaseMethods {
       const limit = Math.min(selection.limit, Number.MAX_SAFE_INTEGER)
       // The unary plus keeps SQLite from preparing the statement again for each limit.
       const rest = options.isCount === true ? '' : `${orderClauseOf(selection, dialect)} limit +${bind('limit', limit)}`
-      return this.#withStatement(`${head} where ${where}${rest}`, (statement) => exactRows(this.#database, statement, parameters))
+      return this.#withStatement(`${head} where ${where}${rest}`, (statement) => rowsOf(this.#database, statement, parameters))
     })
-    return packRows(lists.flat())
+    return lists.flat()
   }
 
   /** A read by equal values alone is not checked. Like a read by key, it finds the dates that a program has stored itself. */
@@ -305,7 +303,7 @@ export class DatabaseMethods {
     return columns === undefined ? '*' : this.#names.columns(columns)
   }
 
-  #insertMany(table: string, rows: PackedRows, { onConflict, returning }: InternalInsertOptions): PackedRows | number {
+  #insertMany(table: string, rows: PackedRows, { onConflict, returning }: InternalInsertOptions): Row[] | number {
     const head = `insert into ${this.#names.table(table)} (${this.#names.columns(rows.columns)}) values `
     const tail = onConflict === 'ignore' ? ' on conflict do nothing' : ''
     return returning === undefined
@@ -321,7 +319,7 @@ export class DatabaseMethods {
   }
 
   /** A row that conflicts with an earlier row of the same statement sees what the earlier row has written. */
-  #upsertMany(table: string, key: readonly string[], given: PackedRows, options: InternalUpsertOptions): PackedRows | number {
+  #upsertMany(table: string, key: readonly string[], given: PackedRows, options: InternalUpsertOptions): Row[] | number {
     const { add = [], returning } = options
     const keys = this.#keys.get(table)
     const rows = withoutGenerated(keys, given, key, add)
@@ -405,7 +403,7 @@ export class DatabaseMethods {
     returning: readonly string[],
     onConflict: 'fail' | 'ignore' | 'update',
     update: RowStatement | null = null,
-  ): PackedRows {
+  ): Row[] {
     const { columns, values, isUniform } = rows
     const { identity, hasTriggers } = this.#keys.get(table)
     const wanted = [...new Set(returning)]
@@ -434,8 +432,8 @@ export class DatabaseMethods {
         each.row = this.#withStatement(rereadSql, (statement) => singleRow(statement, key)) ?? each.row
       }
     }
-    const returnedValues = [...written.values()].flatMap(({ row, places: positions }) => [...row.slice(0, wanted.length), positions.join()])
-    return { columns: [...wanted, positionsColumn], values: returnedValues, isUniform }
+    const returned = [...wanted, positionsColumn]
+    return [...written.values()].map(({ row, places }) => rowOf(returned, [...row.slice(0, wanted.length), places.join()]))
   }
 
   /** If a check refuses a chunk, `retry` gets the range of its values, and returns the number of changed rows. */
@@ -602,5 +600,16 @@ function singleRow(statement: StatementSyncInstance, parameters: readonly BindVa
   }
 }
 
-const rowsOf = (database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): PackedRows =>
-  packRows(exactRows(database, statement, parameters))
+function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
+  const rows = exactRows(database, statement, parameters)
+  const columns = Object.keys(rows[0] ?? {})
+  return rows.map((row) => plainRow(columns, row))
+}
+
+/** The driver's rows have no prototype. */
+function plainRow(columns: readonly string[], source: Row): Row {
+  if (columns.includes('__proto__')) return Object.fromEntries(columns.map((column) => [column, source[column] as SqlValue]))
+  const row: Record<string, SqlValue> = {}
+  for (const column of columns) row[column] = source[column] as SqlValue
+  return row
+}

@@ -30,15 +30,13 @@ export function withoutColumns(rows: PackedRows, isOmitted: (column: string) => 
   return { ...rows, columns: rows.columns.filter((_, index) => isKept[index]), values }
 }
 
-export function unpackRows({ columns, values }: PackedRows): Row[] {
-  const width = columns.length
-  const rows: Row[] = []
+export const unpackRows = ({ columns, values }: PackedRows): Row[] =>
+  Array.from({ length: values.length / (columns.length || 1) }, (_, row) => rowOf(columns, values, row * columns.length))
+
+/** Builds a plain object from the values that begin at `start`. */
+export function rowOf(columns: readonly string[], values: PackedRows['values'], start = 0): Row {
   // Assigning to `__proto__` would set the prototype, unless the row already has its own property with that name.
-  const hasProto = columns.includes('__proto__')
-  for (let start = 0; start < values.length; start += width) {
-    const row: Record<string, SqlValue> = hasProto ? { ['__proto__']: null } : {}
-    for (let index = 0; index < width; index++) row[columns[index] as string] = values[start + index] as SqlValue
-    rows.push(row)
-  }
-  return rows
+  const row: Record<string, SqlValue> = columns.includes('__proto__') ? { ['__proto__']: null } : {}
+  for (let index = 0; index < columns.length; index++) row[columns[index] as string] = values[start + index] as SqlValue
+  return row
 }
