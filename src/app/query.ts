@@ -1,12 +1,13 @@
 /** The API for defining queries. A query is one kind of read. It sees only committed data. */
 import type { StandardSchemaV1 } from '@standard-schema/spec'
 import { checkBoolean, checkNames, checkInteger } from '../std/options/bounds.ts'
-import type { DatabaseHandle, ReadDatabase, SqlValue } from '../databases/contract.ts'
+import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { checkCaller, checkDatabases, checkName, type Handles, type Identity, type Rejected } from './command.ts'
+import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
 import { limitTable } from './options.ts'
 import { checkPartitionBy } from './routing.ts'
 import { checkTables, type TableReaders, type Tables } from './table.ts'
+import type { QueryResult } from './query-result.ts'
 
 export interface QueryDefinition<
   Schema extends StandardSchemaV1,
@@ -140,33 +141,6 @@ export interface InternalQuery {
 
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a query are forgotten
 export type AnyQuery = Query<string, any, any, any>
-
-type Json = string | number | boolean | null | undefined | readonly Json[] | { readonly [key: string]: Json }
-
-/** Unlike the client's `Received`, it adds no `readonly`. A value that may be anything, or any SQL value, keeps its type. */
-type Parsed<Value> = [SqlValue] extends [Value] ? Value : ParsedMember<Value>
-
-type ParsedMember<Value> = Value extends Json
-  ? Value
-  : Value extends { toJSON(): infer Converted }
-    ? Converted
-    : Value extends Uint8Array
-      ? Record<string, number>
-      : Value extends (...args: never[]) => unknown
-        ? undefined
-        : { [Key in keyof Value]: Parsed<Value[Key]> }
-
-type WithoutRejections<Loaded> = Loaded extends Rejected<string> ? ('rejectionTypes' extends keyof Loaded ? never : Loaded) : Loaded
-
-/** What a caller receives if `load` returns `Loaded`: a `Date` becomes a string, and no result becomes null. */
-export type QueryResult<Loaded> = ParsedResult<WithoutRejections<Loaded>>
-
-type ParsedResult<Loaded> = [SqlValue] extends [Loaded]
-  ? Loaded
-  : // biome-ignore lint/suspicious/noConfusingVoidType: a load without a return statement has this type
-    Loaded extends undefined | void
-    ? null
-    : Parsed<Loaded>
 
 export const isLive = ({ definition: { live = false } }: Pick<AnyQuery, 'definition'>): boolean => live !== false
 

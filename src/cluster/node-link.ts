@@ -7,7 +7,7 @@
  */
 import { findQuery, unknownQuery } from '../app/query-access.ts'
 import { isInternal } from '../app/command.ts'
-import { identityRule } from '../app/identify-caller.ts'
+import { identityRule, type IdentityRule, type Sender } from '../app/identify-caller.ts'
 import { noCounts } from '../home/contract.ts'
 import { trackValidation } from '../link/input-validation-tracker.ts'
 import {
@@ -27,7 +27,6 @@ import {
   type Taken,
   type WatchMessage,
 } from '../link/contract.ts'
-import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 import { componentOperations } from '../operate/attention/component-attention.ts'
 import { callOperation, createOperations } from '../link/forward.ts'
 import { ownerExitedError } from '../link/outbound-calls.ts'

@@ -7,13 +7,12 @@
  */
 import type { CompiledQuery, Database } from '../databases/contract.ts'
 import { failedBegins, failedCalls, isLockedAtCommit, isOutOfConnections, isRefusedStatement } from '../databases/failure-contract.ts'
-import type { Participant } from '../databases/participant-contract.ts'
+import { type Participant, forwardCall, interceptCalls } from '../databases/participant-contract.ts'
 import { templateOf } from '../databases/sql/compiled-queries.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { retry, isRetryable } from '../std/async/retry.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { readRetryOptions } from './contract.ts'
-import { forwardCall, interceptCalls } from '../databases/sql/intercept-calls.ts'
 
 /** The retry delay that is suggested to callers while a database is unavailable. */
 export const unavailableRetryMs = 1_000

@@ -10,7 +10,7 @@
  */
 import { publicNamesOf } from '../app/command.ts'
 import type { Definition } from '../app/definition.ts'
-import { identityRule } from '../app/identify-caller.ts'
+import { identityRule, type IdentityRule, type Sender } from '../app/identify-caller.ts'
 import { partitionOfValue } from '../app/routing.ts'
 import { type Home, type HomeCounts, noCounts } from '../home/contract.ts'
 import type { PartitionStatus } from '../home/partition-contract.ts'
@@ -30,7 +30,6 @@ import type {
   Taken,
   WatchMessage,
 } from '../link/contract.ts'
-import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 import type { HealthMetrics } from '../link/health-contract.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
 import type { WatchReply } from '../link/watch-contract.ts'

@@ -8,7 +8,7 @@
 import { randomUUID } from 'node:crypto'
 import { publicQueryNamesOf } from '../app/query-access.ts'
 import { publicNamesOf } from '../app/command.ts'
-import { identityRule } from '../app/identify-caller.ts'
+import { identityRule, type IdentityRule, type Sender } from '../app/identify-caller.ts'
 import { routingRulesOf, shardsOf, sharesTables } from '../app/partitioning.ts'
 import { checkTables, type OpenAppOptions, type RunningApp } from '../cluster/open-app.ts'
 import { homeServerOf } from '../home/file-locations.ts'
@@ -27,7 +27,6 @@ import type {
   Taken,
   WatchMessage,
 } from '../link/contract.ts'
-import type { IdentityRule, Sender } from '../app/identify-caller.ts'
 import { partitionsLabel } from '../operate/doctor/cluster-diagnostics.ts'
 import { callOperation } from '../link/forward.ts'
 import type { FollowUpPage, Routes } from '../link/partition-contract.ts'

@@ -4,17 +4,8 @@
  * A hit in the in-process tier (L1) takes a short, synchronous path. `loading/miss-handler.ts` handles all other gets.
  */
 import type { Change } from './contract.ts'
-import { getNames } from './options.ts'
-import { findUnknownName } from '../../std/options/option-names.ts'
-import { checkNames } from '../../std/options/bounds.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
-import { BatchLoader, type Load, type LoadResult, type Loader, type LoadMany } from './loading/load-context.ts'
-import { valueForReader } from './defensive-copies.ts'
-import type { CacheCore } from './core.ts'
-import { type EntryContent, type Entry, shouldRefreshEarly } from './l1/entry.ts'
-import { Flight, acceptsStale } from './loading/flight.ts'
-import { sampleEvery } from './hot-keys.ts'
 import {
+  getNames,
   checkKey,
   checkVersion,
   type GetOptions,
@@ -26,6 +17,15 @@ import {
   type Settings,
   ttlOf,
 } from './options.ts'
+import { findUnknownName } from '../../std/options/option-names.ts'
+import { checkNames } from '../../std/options/bounds.ts'
+import { HeadraceError } from '../../std/errors/errors.ts'
+import { BatchLoader, type Load, type LoadResult, type Loader, type LoadMany } from './loading/load-context.ts'
+import { valueForReader } from './defensive-copies.ts'
+import type { CacheCore } from './core.ts'
+import { type EntryContent, type Entry, shouldRefreshEarly } from './l1/entry.ts'
+import { Flight, acceptsStale } from './loading/flight.ts'
+import { sampleEvery } from './hot-keys.ts'
 import { LocalState } from './local-state.ts'
 import { escapeForDisplay } from '../../std/text/escape.ts'
 import { MissHandler } from './loading/miss-handler.ts'

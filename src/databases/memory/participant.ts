@@ -9,18 +9,18 @@
 import type { ReadDatabase } from '../contract.ts'
 import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
-import type {
-  Branch,
-  BranchEnd,
-  BranchStart,
-  Decision,
-  PartitionEpoch,
-  Finding,
-  Participant,
-  ParticipantHandle,
-  PreparedBranch,
+import {
+  type Branch,
+  type BranchEnd,
+  type BranchStart,
+  type Decision,
+  type PartitionEpoch,
+  type Finding,
+  type Participant,
+  type ParticipantHandle,
+  type PreparedBranch,
+  gidPattern,
 } from '../participant-contract.ts'
-import { gidPattern } from '../participant-contract.ts'
 import { pause as realPause } from '../../std/async/backoff.ts'
 import { detach } from '../../std/async/detach.ts'
 import { branchDatabase, committedReader } from './database.ts'

@@ -2,8 +2,16 @@
 import type { Row } from '../../databases/contract.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { ClusterState, NodeInfo, NodeRow, Ownership, ObservedBatch, ServerBatch, Invalidations } from '../cluster-contract.ts'
-import { tagKeyPrefix } from '../cluster-contract.ts'
+import {
+  type ClusterState,
+  type NodeInfo,
+  type NodeRow,
+  type Ownership,
+  type ObservedBatch,
+  type ServerBatch,
+  type Invalidations,
+  tagKeyPrefix,
+} from '../cluster-contract.ts'
 import { sealedOwner } from '../partition-contract.ts'
 import { invalidationSlots } from './statements.ts'
 

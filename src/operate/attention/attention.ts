@@ -20,9 +20,8 @@ import type {
 } from '../../std/attention-contract.ts'
 import { componentKinds, componentOperations, listComponents } from './component-attention.ts'
 import type { ListedDeadLetter, Operations } from '../../link/contract.ts'
-import { inspectDeadLetters } from '../dead-letters/inspect.ts'
+import { inspectDeadLetters, callerIdOf } from '../dead-letters/inspect.ts'
 import { RedriveRun } from '../dead-letters/redrive-run.ts'
-import { callerIdOf } from '../dead-letters/inspect.ts'
 import { isUnknownCall, runProbe } from '../../link/doctor-report-contract.ts'
 
 type Node = Required<Operations>

@@ -115,7 +115,7 @@ forHomes(['sqlite', 'postgres'], (home) => {
     await script.clock.advance(0)
     expect(await story(script, pay?.ref ?? '')).toMatchObject({
       status: 'committed',
-      attempts: [{ step: 'perform', attempt: 1, origin: 'Error' }],
+      attempts: [{ step: 'perform', attempt: 1, origin: expect.stringMatching(/^Error\nat perform \(test\/support\/.*script-app\.ts:/) }],
     })
     expect([first.performed, (await story(script, pay?.ref ?? '')).performed]).toEqual([null, '{"declined":"'.padEnd(1_000, 'x')])
     expect((await story(script, first.ref)).followUps.map(({ status }) => status)).toEqual(['committed', 'committed'])

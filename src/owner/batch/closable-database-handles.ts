@@ -17,7 +17,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Segment } from './attempt-state.ts'
-import { forwardCall, interceptCalls } from '../../databases/sql/intercept-calls.ts'
+import { forwardCall, interceptCalls } from '../../databases/participant-contract.ts'
 
 export interface ClosableHandles {
   readonly databases: Readonly<Record<string, Database>>

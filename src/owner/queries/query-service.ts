@@ -5,8 +5,7 @@
  */
 import { findQuery, unknownQuery } from '../../app/query-access.ts'
 import type { Definition } from '../../app/definition.ts'
-import type { AnyQuery } from '../../app/query.ts'
-import { isCached, isLive, resultTtlMsDefault } from '../../app/query.ts'
+import { type AnyQuery, isCached, isLive, resultTtlMsDefault } from '../../app/query.ts'
 import type { Limits } from '../../app/options.ts'
 import { validateCaller, validateInput } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'

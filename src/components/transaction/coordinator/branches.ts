@@ -14,9 +14,8 @@
 import type { Database } from '../../../databases/contract.ts'
 import { failedBegins } from '../../../databases/failure-contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import type { Branch, BranchStart } from '../../../databases/participant-contract.ts'
+import { type Branch, type BranchStart, forwardCall, interceptCalls } from '../../../databases/participant-contract.ts'
 import type { Deployment } from './deployment-databases.ts'
-import { forwardCall, interceptCalls } from '../../../databases/sql/intercept-calls.ts'
 
 export interface AbortVote {
   readonly participant: string

@@ -1,6 +1,6 @@
 /** Implements `headrace saga ls`, `show` and `redrive`. */
 import { formatCount, pluralize } from '../../../std/text/format.ts'
-import { runIdPattern, type RunStatus } from '../../../components/transaction/orchestrator/log-contract.ts'
+import { runIdPattern, type RunStatus, type SagaLog } from '../../../components/transaction/orchestrator/log-contract.ts'
 import {
   findRuns,
   listParkedIds,
@@ -9,7 +9,6 @@ import {
   showRun,
   waitForRuns,
 } from '../../../components/transaction/orchestrator/inspect.ts'
-import type { SagaLog } from '../../../components/transaction/orchestrator/log-contract.ts'
 import { confirmAction } from '../shell/confirm.ts'
 import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
 import { printProblem, type Terminal } from '../shell/terminal.ts'

@@ -1,7 +1,6 @@
 /** Opens the saga log that is specified on the command line. Opening the log never creates a file or a table. */
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { recordTable, runTable } from '../../../components/transaction/orchestrator/log-contract.ts'
-import type { SagaLog } from '../../../components/transaction/orchestrator/log-contract.ts'
+import { recordTable, runTable, type SagaLog } from '../../../components/transaction/orchestrator/log-contract.ts'
 import { participantSagaLog } from '../../../components/transaction/orchestrator/sql-saga-log.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
 import { resolveDatabases } from '../shell/database-arguments.ts'

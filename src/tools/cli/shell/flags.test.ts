@@ -1,7 +1,6 @@
 import { InvalidArgumentError } from 'commander'
 import { describe, expect, it } from 'vitest'
-import { limitTable } from '../../../app/options.ts'
-import { flagName } from '../../../app/options.ts'
+import { limitTable, flagName } from '../../../app/options.ts'
 import { parseAddress, pickLimits, parseDuration, parseFraction, integerParser } from './flags.ts'
 
 describe('flag values', () => {
