@@ -369,14 +369,13 @@ export interface ParticipantHandle<Name extends string = string> extends Databas
   connect(options?: ConnectOptions): Promise<Participant>
 }
 
-type Interceptor = (method: keyof Database, args: readonly unknown[]) => Promise<unknown>
+type AnyMethod = (...args: unknown[]) => Promise<unknown>
 
-/** Builds a `Database` that hands each call to one function, for the wrappers that track, delay or refuse calls. */
-export function interceptCalls(intercept: Interceptor): Database {
-  const methodOf =
-    (method: keyof Database) =>
-    (...args: unknown[]): Promise<never> =>
-      intercept(method, args) as Promise<never>
+/**
+ * Builds a `Database` for the wrappers that track, delay or refuse calls. Each wrapper should add only one stack frame,
+ * because an error keeps ten, and a dead letter shows the handler's line from them.
+ */
+export function databaseFrom(methodOf: (name: keyof Database) => AnyMethod): Database {
   return {
     sql: methodOf('sql'),
     run: methodOf('run'),
@@ -386,8 +385,7 @@ export function interceptCalls(intercept: Interceptor): Database {
     addMany: methodOf('addMany'),
     upsertMany: methodOf('upsertMany'),
     deleteIn: methodOf('deleteIn'),
-  }
+  } as Database
 }
 
-export const forwardCall = (database: Database, method: keyof Database, args: readonly unknown[]): Promise<unknown> =>
-  Reflect.apply(database[method], database, args)
+export const methodsOf = (database: Database) => database as Record<keyof Database, AnyMethod>

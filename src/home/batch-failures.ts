@@ -7,7 +7,7 @@
  */
 import type { CompiledQuery, Database } from '../databases/contract.ts'
 import { failedBegins, failedCalls, isLockedAtCommit, isOutOfConnections, isRefusedStatement } from '../databases/failure-contract.ts'
-import { type Participant, forwardCall, interceptCalls } from '../databases/participant-contract.ts'
+import { type Participant, databaseFrom, methodsOf } from '../databases/participant-contract.ts'
 import { templateOf } from '../databases/sql/compiled-queries.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { retry, isRetryable } from '../std/async/retry.ts'
@@ -34,15 +34,19 @@ export class BatchFailures {
   /** Wraps a database for use by handlers. The wrapper records every failed call, even if the handler ignores the error. */
   watch(database: Database, server: Pick<Participant, 'reader' | 'engine'>): Database {
     this.#servers.add(server)
-    return interceptCalls((method, args) =>
-      this.track(
-        forwardCall(database, method, args).catch((error: unknown) => {
-          const translated = lockWaitAsRowLocked(error)
-          recordFailedCall(translated, method, args)
-          return attributeTimeout(server, translated)
-        }),
-        server.engine !== 'mysql',
-      ),
+    return databaseFrom(
+      (method) =>
+        (...args) =>
+          this.track(
+            methodsOf(database)
+              [method](...args)
+              .catch((error: unknown) => {
+                const translated = lockWaitAsRowLocked(error)
+                recordFailedCall(translated, method, args)
+                return attributeTimeout(server, translated)
+              }),
+            server.engine !== 'mysql',
+          ),
     )
   }
 

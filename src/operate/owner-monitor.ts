@@ -114,7 +114,6 @@ export class OwnerMonitor implements OwnerObserver {
     const { samples } = this.#recorder
     samples.observeRoom(room)
     samples.take(performance.now(), Date.now(), admission.ready + admission.inHome + admission.inQueue)
-    this.#tenants.tick()
     this.#capacity.tick()
   }
 

@@ -71,6 +71,7 @@ export function ownerOperations({
         if (typeof diedAt === 'number' && deadLetter?.diedAt !== diedAt) throwUnknown(position)
         const followUp = deadLetter?.followUp
         const { key, blocked } = (await home.drop(position)) ?? throwUnknown(position)
+        backlog.admission.deadLettersRemoved()
         if (blocked) backlog.unblockKey(key)
         if (followUp !== undefined) followUps.deleted(followUp.number)
         // Follow-ups may be waiting for the number of dead letters to fall below its limit.

@@ -150,9 +150,21 @@ export class PostgresHome implements DecidingHome {
       change: (followUps, position) =>
         this.#writeBetweenBatches(async (changes) => ({ result: changes.changeFollowUps(followUps), position })),
     }
+    this.history = historyReads(this.#runLookup, () => writer.row.rotation)
+    this.#app = app
+    this.#participant = participant
+    this.#names = new Set(databases.map(({ name }) => name))
+    this.#statementTimeoutMs = statementTimeoutMs
+    this.#lock = lock
+    this.#writer = writer
+    this.#outcomes = new PostgresOutcomes(identity, writer.row.rotation)
+    const [lifetime, outcomes] = [this.#lifetime, this.#outcomes]
+    const write: WriteRotation = (build) => this.#write(async (changes) => ({ result: undefined, rotation: await build(changes) }))
+    const expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
+    this.#expiry = expiry
     this.liveCounts = {
       get outcomes() {
-        return outcomeCountOf(writer.row.rotation)
+        return expiry.outcomeCount
       },
       get dead() {
         return writer.counts.dead
@@ -167,17 +179,6 @@ export class PostgresHome implements DecidingHome {
         return writer.counts.followUps
       },
     }
-    this.history = historyReads(this.#runLookup, () => writer.row.rotation)
-    this.#app = app
-    this.#participant = participant
-    this.#names = new Set(databases.map(({ name }) => name))
-    this.#statementTimeoutMs = statementTimeoutMs
-    this.#lock = lock
-    this.#writer = writer
-    this.#outcomes = new PostgresOutcomes(identity, writer.row.rotation)
-    const [lifetime, outcomes] = [this.#lifetime, this.#outcomes]
-    const write: WriteRotation = (build) => this.#write(async (changes) => ({ result: undefined, rotation: await build(changes) }))
-    this.#expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
     const source = { app, identity, participant, writer, lifetime }
     detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(endOfTurn()))))
     this.#sealed = new SealedOutcomes(source, sealed, retentionMs, options.partition)

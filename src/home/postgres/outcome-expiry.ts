@@ -49,12 +49,17 @@ export class OutcomeExpiry {
   readonly #oneAtATime = new Semaphore(1)
   /** The expired table that is being copied from, and the position of the last dead letter that was checked. */
   #cursor = { table: -1, position: 0 }
-  /** The outcomes that were copied to the current table. They count twice until the expired table is spent. */
+  /** The outcomes that are being copied to the current table, or have been. Both tables count them until one is spent. */
   #copied = 0
   #blocked: { readonly table: number; readonly since: number; readonly attemptedAt: number } | null = null
 
   constructor(dependencies: ExpiryDependencies) {
     this.#dependencies = dependencies
+  }
+
+  /** The number of stored outcomes, without copies. While a commit of expiry is under way, it may be too low, but never too high. */
+  get outcomeCount(): number {
+    return Math.max(0, outcomeCountOf(this.#dependencies.writer.row.rotation) - this.#copied)
   }
 
   get blocked(): BlockedCleanup | null {
@@ -112,17 +117,19 @@ export class OutcomeExpiry {
       if (rows.length === 0) return
       const deadLetters = rows.map(({ id, position }) => ({ id: JSON.parse(String(id)) as string, position: Number(position) }))
       const found = await this.#outcomesIn(table, deadLetters)
-      let copied = 0
+      const copiedBefore = this.#copied
       if (found.length > 0)
         await write(async (changes) => {
           // Look up the outcomes again under the write lock, because a redrive may have deleted some of them in the meantime.
           const remaining = await this.#outcomesIn(table, found)
           const { parts, rotation } = outcomes.insert(writer.row.rotation, remaining, writer.openMs)
           changes.add(...parts)
-          copied = remaining.length
+          this.#copied = copiedBefore + remaining.length
           return rotation
+        }).catch((error: unknown) => {
+          this.#copied = copiedBefore
+          throw error
         })
-      this.#copied += copied
       this.#cursor.position = deadLetters.at(-1)?.position as number
     }
   }

@@ -21,10 +21,18 @@ test('stops reporting a flood of commands ten seconds after it ends', () => {
   counts.recordRefused('greedy', 'overloaded')
   const after = (ms: number) => {
     now += ms
-    counts.tick()
     return counts.read(5)
   }
 
   expect(after(5_000)).toMatchObject({ overMs: 5_000, refused: 1 })
   expect(after(5_000)).toEqual({ overMs: 5_000, refused: 0, limited: 0, greediest: [] })
+})
+
+test('counts the commands that arrive right after a long stall', () => {
+  let now = 0
+  const counts = new TenantCounts(() => now)
+  now = 12_000
+  counts.recordAdmitted('late')
+
+  expect(counts.read(1).greediest).toEqual([{ tenant: 'late', taken: 1, refused: 0 }])
 })

@@ -32,33 +32,28 @@ export interface RecentTenantCounts {
 
 const totalSent = ({ taken, refused }: Count): number => taken + refused
 const newPeriod = () => ({ refused: 0, limited: 0, tenants: new Map<string, Count>() })
+type Period = ReturnType<typeof newPeriod>
 
 export class TenantCounts {
   readonly #now: () => number
-  readonly #window: RollingWindow<ReturnType<typeof newPeriod>>
-  #period: ReturnType<typeof newPeriod>
+  readonly #window: RollingWindow<Period>
 
   /** `now` is a monotonic clock. */
   constructor(now: () => number = () => performance.now()) {
     this.#now = now
     this.#window = new RollingWindow(5_000, 2, now(), newPeriod)
-    this.#period = this.#window.at(now())
   }
 
   recordAdmitted(tenant: string): void {
-    this.#countOf(tenant).taken += 1
+    countOf(this.#window.at(this.#now()), tenant).taken += 1
   }
 
   recordRefused(tenant: string, code: ErrorCode): void {
     if (!overloadCodes.has(code)) return
-    this.#countOf(tenant).refused += 1
-    this.#period.refused += 1
-    if (code === 'rate-limited') this.#period.limited += 1
-  }
-
-  /** Call this about once a second, so that counting a command does not have to read the clock. */
-  tick(): void {
-    this.#period = this.#window.at(this.#now())
+    const period = this.#window.at(this.#now())
+    countOf(period, tenant).refused += 1
+    period.refused += 1
+    if (code === 'rate-limited') period.limited += 1
   }
 
   read(limit: number): RecentTenantCounts {
@@ -75,15 +70,14 @@ export class TenantCounts {
       greediest: [...sums.values()].sort((a, b) => totalSent(b) - totalSent(a)).slice(0, limit),
     }
   }
+}
 
-  #countOf(tenant: string): Count {
-    const period = this.#period
-    const known = period.tenants.get(tenant)
-    if (known !== undefined) return known
-    if (period.tenants.size >= tenantsMax)
-      period.tenants = new Map([...period.tenants].sort(([, a], [, b]) => totalSent(b) - totalSent(a)).slice(0, tenantsMax / 2))
-    const count = { taken: 0, refused: 0 }
-    period.tenants.set(tenant, count)
-    return count
-  }
+function countOf(period: Period, tenant: string): Count {
+  const known = period.tenants.get(tenant)
+  if (known !== undefined) return known
+  if (period.tenants.size >= tenantsMax)
+    period.tenants = new Map([...period.tenants].sort(([, a], [, b]) => totalSent(b) - totalSent(a)).slice(0, tenantsMax / 2))
+  const count = { taken: 0, refused: 0 }
+  period.tenants.set(tenant, count)
+  return count
 }

@@ -144,3 +144,15 @@ describe('admission control', () => {
     expect(load.refusal(1)?.retryAfterMs).toBe(60_000)
   })
 })
+
+it('does not refuse a command whose dead letter was dropped, while the next dead letter is being committed', () => {
+  const stored = { ...nothing, dead: 1 }
+  const admission = new AdmissionControl(resolveOptions({ deadLettersMax: 1 }, {}), nothing, stored)
+  admission.deadLettersAdded([{ command: 'a' }])
+  expect(admission.refusalOf('a')?.code).toBe('queue-full')
+  stored.dead = 0
+  admission.deadLettersRemoved()
+  stored.dead = 1
+
+  expect(admission.refusalOf('a')).toBeNull()
+})

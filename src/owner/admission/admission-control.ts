@@ -158,7 +158,7 @@ export class AdmissionControl {
    * letters, and a dead letter is never deleted to free capacity.
    */
   refusalOf(command: string): HeadraceError | null {
-    if (this.deadLetters < this.deadLettersMax || !this.#failingCommands.has(command)) return null
+    if (this.#failingCommands.size === 0 || !this.#failingCommands.has(command)) return null
     return new HeadraceError(
       'queue-full',
       `There are ${this.deadLetters} dead letters, and '${command}' has added to them; deadLettersMax is ${this.deadLettersMax}. Redrive or drop some (headrace dlq ls), and send the command again.`,
@@ -168,10 +168,12 @@ export class AdmissionControl {
 
   /** Home has already counted these dead letters. */
   deadLettersAdded(deadLetters: readonly Pick<DeadLetter, 'command'>[]): void {
-    if (deadLetters.length === 0) return
     let count = this.deadLetters - deadLetters.length
-    if (count < this.deadLettersMax) this.#failingCommands.clear()
     for (const { command } of deadLetters) if (++count >= this.deadLettersMax) this.#failingCommands.add(command)
+  }
+
+  deadLettersRemoved(): void {
+    if (this.deadLetters < this.deadLettersMax) this.#failingCommands.clear()
   }
 
   adjustParked(commands: 1 | -1, bytes: number): void {

@@ -125,6 +125,7 @@ export class Redrives {
         bytes.set(deadLetter.position, deadLetter.input.length)
         return shouldRedrive(deadLetter)
       })
+      this.#backlog.admission.deadLettersRemoved()
       for (const { position, key, known, blocked, rescheduled, isParked = rescheduled === undefined } of redriven) {
         if (rescheduled !== undefined) this.#followUps.rescheduled(rescheduled)
         if (known === undefined && isParked) {

@@ -17,7 +17,7 @@ import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Segment } from './attempt-state.ts'
-import { forwardCall, interceptCalls } from '../../databases/participant-contract.ts'
+import { databaseFrom, methodsOf } from '../../databases/participant-contract.ts'
 
 export interface ClosableHandles {
   readonly databases: Readonly<Record<string, Database>>
@@ -32,8 +32,8 @@ export function createClosableHandles({ databases, committed }: Pick<Segment, 'd
   let lateReads = 0
   const lateRead = <T>(read: () => Promise<T>): Promise<T> => (++lateReads <= lateReadsMax ? allowUnawaited(read()) : new Promise(() => {}))
   const handleOf = (name: string, database: Database): Database =>
-    interceptCalls((method, args) => {
-      if (isOpen) return forwardCall(database, method, args)
+    databaseFrom((method) => (...args) => {
+      if (isOpen) return methodsOf(database)[method](...args)
       if (method === 'sql' && isPlainRead(args[0] as TemplateStringsArray))
         return lateRead(() => (committed(name) ?? database).sql(...(args as Parameters<Database['sql']>)))
       if (method !== 'selectIn') return rejectAsClosed()

@@ -127,7 +127,18 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
         dead: [deadLetterOf(entryOf(1), false), deadLetterOf(odd, false)],
         outcomes: [outcomeOf(entryOf(1), 'failed'), outcomeOf(odd, 'failed'), outcomeOf(entryOf(3), 'failed')],
       })
-      for (let round = 0; round < 4; round++) assert.deepEqual((await prune()).sort(), ['a"b\\c', 'id-1'])
+      let [isPruning, countMax] = [true, 0]
+      const sample = (): void => {
+        countMax = Math.max(countMax, home.liveCounts.outcomes)
+        if (isPruning) setImmediate(sample)
+      }
+      sample()
+      try {
+        for (let round = 0; round < 4; round++) assert.deepEqual((await prune()).sort(), ['a"b\\c', 'id-1'])
+      } finally {
+        isPruning = false
+      }
+      assert.equal(countMax, 3, 'A copied outcome must not count twice against outcomesMax.')
       assert.equal((await home.counts()).outcomes, 2)
       await home.drop(1)
       assert.deepEqual(await prune(), ['a"b\\c'])

@@ -14,8 +14,11 @@
 import type { Database } from '../../../databases/contract.ts'
 import { failedBegins } from '../../../databases/failure-contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { type Branch, type BranchStart, forwardCall, interceptCalls } from '../../../databases/participant-contract.ts'
+import { type Branch, type BranchStart, databaseFrom, methodsOf } from '../../../databases/participant-contract.ts'
 import type { Deployment } from './deployment-databases.ts'
+
+/** A transaction's handle ignores further arguments, as released programs expect of `queries.map(database.run)`. */
+const argumentsMax = { sql: Infinity, run: 1, selectIn: 4, insertMany: 3, updateMany: 3, addMany: 3, upsertMany: 4, deleteIn: 3 }
 
 export interface AbortVote {
   readonly participant: string
@@ -79,7 +82,11 @@ export class Branches {
         details: { database: name },
       })
     }
-    const handle = interceptCalls((method, args) => this.#call(name, (branch) => forwardCall(branch.database, method, args)))
+    const handle = databaseFrom(
+      (method) =>
+        (...args) =>
+          this.#call(name, (branch) => methodsOf(branch.database)[method](...args.slice(0, argumentsMax[method]))),
+    )
     this.#handles.set(name, handle)
     return handle
   }

@@ -63,6 +63,13 @@ describe('a transaction that writes to a SQLite file', () => {
     expect(await inFile(coordinator)).toBe(9)
   })
 
+  it("accepts a method of its handle as the callback of an array's map", async () => {
+    const coordinator = await start()
+    const queries = [{ sql: 'select n from t', params: [] }]
+    const rows = await coordinator.transaction({ databases: ['shop'] }, (tx) => Promise.all(queries.map(tx.database('shop').run)))
+    expect(rows).toEqual([[{ n: 10 }]])
+  })
+
   it('uses the file as home and commits the file last, regardless of the order of the databases', async () => {
     const coordinator = await start()
     for (const databases of [

@@ -64,7 +64,7 @@ export interface DatabaseMethodsOptions extends MetadataCheckOptions {
 }
 
 /** An extra column that detects duplicate rows. It is removed before the rows are returned. */
-const storedKeyColumn = 'headrace_key'
+const storedKeyColumn = 'headrace: key'
 
 const needsResponse = new Error('The call needs a response from the server.')
 
@@ -270,7 +270,7 @@ class MethodExecution implements StatementSender {
     const floats = lossyFloatsOf(table, options.columns)
     // Select each FLOAT again as a double under the same name. The row object gets the later value.
     const doubles = floats.map((float) => `, ${quoted(float)} + 0e0 as ${quoted(float)}`).join('')
-    const storedKey = mayRepeat ? `, ${storedKeyText(columns)} as ${storedKeyColumn}` : ''
+    const storedKey = mayRepeat ? `, ${storedKeyText(columns)} as ${quoted(storedKeyColumn)}` : ''
     const rows: Row[] = []
     const foundBy = new Map<SqlValue | undefined, string>()
     const limit = options.limit === undefined ? '' : ` limit ${Math.trunc(options.limit)}`

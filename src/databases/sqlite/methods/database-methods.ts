@@ -41,6 +41,9 @@ import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-key
 import { WholeReal, withTimeValues } from '../catalog/time-defaults.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
+/** An alias that no ordinary column has. */
+const storedKeyColumn = 'headrace: key'
+
 export type PackedCall = MethodCall<PackedRows>
 
 const statementsMax = 256
@@ -213,7 +216,7 @@ export class DatabaseMethods {
    */
   #selectByKeys(table: string, keys: PackedRows, options: InternalSelectOptions): Row[] {
     const by = keys.columns.map((column) => this.#names.column(column))
-    const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
+    const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as "${storedKeyColumn}"`
     const text = `select ${this.#selectList(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
     return this.#withStatement(text, (statement) => {
       const seen = new Set<unknown>()
@@ -228,8 +231,8 @@ export class DatabaseMethods {
           keys.columns.map((column, position) => toParameter(key[position], column)),
         )
         const [first] = found
-        if (first === undefined || seen.has(first.headrace_key)) continue
-        seen.add(first.headrace_key)
+        if (first === undefined || seen.has(first[storedKeyColumn])) continue
+        seen.add(first[storedKeyColumn])
         columns ??= Object.keys(first).slice(0, -1)
         for (const row of found) rows.push(plainRow(columns, row))
       }
