@@ -36,7 +36,7 @@ import {
   startRedis,
 } from '../../test/support/dev-servers/servers.ts'
 import { createHttpClient } from '../components/transaction/http/client.ts'
-import { ConnectionPool } from './postgres/pool.ts'
+import { ConnectionPool } from './postgres/connection-pool.ts'
 import { postgresSettings } from './postgres/url.ts'
 import { RedisConnection } from './redis/connection.ts'
 

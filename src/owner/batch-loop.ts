@@ -32,7 +32,7 @@ import { applyBatch, type BatchResult, outcomesAwaitingVisibility } from './batc
 import { HeadStart } from './batch/head-start.ts'
 import { BatchHeartbeat } from './batch/heartbeat.ts'
 import type { PendingReply } from './backlog/waiting-callers.ts'
-import type { Command } from './command.ts'
+import type { Command } from './command-state.ts'
 import { CostAccounting } from './batch/cost-accounting.ts'
 import type { WriteHealth } from './health/write-health.ts'
 import { isClosed, isOutage } from './failures/retry-policy.ts'

@@ -11,7 +11,7 @@ import type { HealthMetrics } from '../link/health-contract.ts'
 import type { ErrorCode } from '../std/errors/error-table.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { CommandCost } from './batch/cost-accounting.ts'
-import type { Command } from './command.ts'
+import type { Command } from './command-state.ts'
 import type { RetryDecision } from './failures/retry-policy.ts'
 
 /** A call of `perform` that has returned or failed. */

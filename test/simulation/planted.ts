@@ -122,8 +122,8 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Bug: no listener handles the error of an idle connection that breaks.
   'no-surprise': [
-    ['connections/postgres/pool.js', "pool.on('error', () => { });", ';'],
-    ['connections/postgres/pool.js', "client.on('error', ignored);", ''],
+    ['connections/postgres/connection-pool.js', "pool.on('error', () => { });", ';'],
+    ['connections/postgres/connection-pool.js', "client.on('error', ignored);", ''],
   ],
   // Bug: an owner does not notice a database failover. It checks neither that home still has the committed batches, nor that home
   // is still on the same server.

@@ -1,7 +1,7 @@
 /** Builds commands in the owner's internal representation, for unit tests of the owner's modules. */
 import type { AnyCommand } from '../../src/app/command.ts'
 import type { Entry } from '../../src/home/contract.ts'
-import type { Command } from '../../src/owner/command.ts'
+import type { Command } from '../../src/owner/command-state.ts'
 import { scopedId } from '../../src/owner/outcome.ts'
 import { digestOf } from '../../src/std/hash.ts'
 

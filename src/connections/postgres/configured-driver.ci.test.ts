@@ -11,7 +11,7 @@ import { postgresLocks } from '../../components/lock/postgres/engine.ts'
 import { postgresFenced, postgresFenceSql } from '../../components/lock/postgres/fence.ts'
 import { createQueue } from '../../components/queue/index.ts'
 import { postgresQueue } from '../../components/queue/postgres/engine.ts'
-import { ConnectionPool } from './pool.ts'
+import { ConnectionPool } from './connection-pool.ts'
 
 const missing = serverMissing('postgres')
 const timeoutMs = 20_000

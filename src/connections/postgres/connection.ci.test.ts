@@ -10,7 +10,7 @@ import { interceptedUrl } from '../../../test/support/queue/protocol-proxy.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { PostgresListener } from './listener.ts'
-import { ConnectionPool } from './pool.ts'
+import { ConnectionPool } from './connection-pool.ts'
 import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 
 const missing = serverMissing('postgres')
@@ -214,7 +214,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     const text = 'select 1'
     for (let copy = 0; copy < 2; copy++) {
       vi.resetModules()
-      const copied = await import('./pool.ts')
+      const copied = await import('./connection-pool.ts')
       const connection = await copied.ConnectionPool.wrap(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).acquire()
       await connection
         .sendPipeline([{ text, values: [], cacheable: true, rows: true }], 'call', timeoutMs)

@@ -1,6 +1,6 @@
 /**
  * A PostgreSQL connection for databases, queues and locks. It wraps a `pg` client that is acquired from a pool
- * (`pool.ts`) for one call, one transaction or one listener.
+ * (`connection-pool.ts`) for one call, one transaction or one listener.
  *
  * Invariants:
  * - Every query finishes within its deadline, because the connection is destroyed when the deadline expires.

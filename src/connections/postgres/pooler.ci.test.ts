@@ -12,7 +12,7 @@ import { createQueue } from '../../components/queue/index.ts'
 import { QueueClient } from '../../components/queue/postgres/client.ts'
 import { postgresQueue } from '../../components/queue/postgres/engine.ts'
 import type { PostgresConnection } from './connection.ts'
-import { ConnectionPool } from './pool.ts'
+import { ConnectionPool } from './connection-pool.ts'
 import type { PoolerMode } from './pooler.ts'
 import { startRelay } from '../../../test/support/connections/postgres/relay.ts'
 

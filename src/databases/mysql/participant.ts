@@ -49,7 +49,7 @@ import { MysqlQuerySnapshot } from './query-snapshot.ts'
 import { PreparedBranches } from './prepared-branches.ts'
 import { type Result, rowsOf } from '../../connections/mysql/results.ts'
 import { auxiliaryLockWaitS, Pools, type PoolsOptions } from './pools.ts'
-import { TableMetadataCache } from './catalog/table-metadata.ts'
+import { TableMetadataCache } from './catalog/table-metadata-cache.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
 
 const gidsPerStatementMax = 1_000

@@ -26,10 +26,10 @@ import { scopedClient, postgresMethods } from '../../connections/transaction-sco
 import { abortError } from '../sql/abort-error.ts'
 import { epochOutdatedError } from '../sql/system-tables.ts'
 import { lostInCommit, type QueryPhase, sqlState } from '../../connections/postgres/errors.ts'
-import type { TableMetadataCache } from './catalog/table-metadata.ts'
+import type { TableMetadataCache } from './catalog/table-metadata-cache.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import { noResult, type PipelineStatement, type Result } from '../../connections/postgres/pipeline.ts'
-import type { SystemSchema } from './system-tables/schema.ts'
+import type { SystemSchema } from './system-tables/system-schema.ts'
 import {
   decisionPart,
   syncCommitPart,

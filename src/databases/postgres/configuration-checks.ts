@@ -4,7 +4,7 @@ import type { PostgresConnection } from '../../connections/postgres/connection.t
 import { lookalikeNote } from '../../connections/postgres/lookalikes.ts'
 import { engineFindings, hasCitusColumn } from './engine-checks.ts'
 import { checkTables } from './system-tables/version-and-access-checks.ts'
-import type { SystemSchema } from './system-tables/schema.ts'
+import type { SystemSchema } from './system-tables/system-schema.ts'
 
 /** In the format of `server_version_num`. */
 const versionMin = 120_000

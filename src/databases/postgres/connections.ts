@@ -5,7 +5,7 @@
  * reserved, so that a connection is available to commit or roll back those branches.
  */
 import { poolTimeoutMessage, postgresError } from '../../connections/postgres/errors.ts'
-import type { ConnectionPool } from '../../connections/postgres/pool.ts'
+import type { ConnectionPool } from '../../connections/postgres/connection-pool.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { transientReadOnlyError } from '../../connections/read-only-server.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'

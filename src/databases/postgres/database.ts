@@ -2,7 +2,7 @@
  * Defines `postgres(name, …)`, which declares a named PostgreSQL database for an app or a transaction coordinator. The
  * returned handle connects only on demand.
  */
-import { ConnectionPool } from '../../connections/postgres/pool.ts'
+import { ConnectionPool } from '../../connections/postgres/connection-pool.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { missingUrlError } from '../sql/database-options.ts'

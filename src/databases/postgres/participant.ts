@@ -26,7 +26,7 @@ import { abortError } from '../sql/abort-error.ts'
 import { migrationMsMax, retryWhileLocked } from '../sql/migration-lock-retry.ts'
 import { checkGid, decisionColumns, decisionOf, epochOutdatedError, type Exchange } from '../sql/system-tables.ts'
 import { PostgresBranch } from './branch.ts'
-import { TableMetadataCache } from './catalog/table-metadata.ts'
+import { TableMetadataCache } from './catalog/table-metadata-cache.ts'
 import { checkPostgres } from './configuration-checks.ts'
 import { type PostgresConnection, deadlineGraceMs } from '../../connections/postgres/connection.ts'
 import { readConnectionLimits } from './connection-limits.ts'
@@ -40,7 +40,7 @@ import { moveTables, type Run } from '../../connections/postgres/move-tables.ts'
 import { moveSharedTables, type SharedTables } from '../../connections/postgres/queue-and-lock-schema.ts'
 import { checkSchemaName } from '../../connections/postgres/schema.ts'
 import { movableSystemTables } from './system-tables/move.ts'
-import { SystemSchema } from './system-tables/schema.ts'
+import { SystemSchema } from './system-tables/system-schema.ts'
 import {
   insertDecisionIfAbsentSql,
   exchangePart,

@@ -23,7 +23,7 @@ import { sqlState } from '../../connections/postgres/errors.ts'
 import { checkGid, branchEndOf } from '../sql/system-tables.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
 import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
-import type { SystemSchema } from './system-tables/schema.ts'
+import type { SystemSchema } from './system-tables/system-schema.ts'
 import { preparedName, markAbortedSql, selectMarker } from './system-tables/statements.ts'
 
 /** Beyond this limit, the oldest gid is evicted from `#preparedHere`. */

@@ -10,7 +10,7 @@ import { noResult, type PipelineStatement, type Result } from '../../connections
 import type { Row } from '../contract.ts'
 import type { Snapshot } from '../snapshot-contract.ts'
 import type { MethodCall } from '../sql/method-call.ts'
-import type { TableMetadataCache } from './catalog/table-metadata.ts'
+import type { TableMetadataCache } from './catalog/table-metadata-cache.ts'
 import type { Connections } from './connections.ts'
 import type { Statement } from './methods/statement.ts'
 import { catalogFor, type NameResolution, nameResolutionOf, nameResolutionQuery } from './scopes/name-resolution.ts'

@@ -17,7 +17,7 @@ import type { PostgresConnection } from '../../connections/postgres/connection.t
 import { sqlState } from '../../connections/postgres/errors.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
-import { inHomeSchema } from '../../databases/postgres/system-tables/schema.ts'
+import { inHomeSchema } from '../../databases/postgres/system-tables/system-schema.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'

@@ -2,7 +2,7 @@
  * Builds the SQL statements for a home in PostgreSQL. The statements can be pipelined in one message to the server.
  *
  * Keys are stored as JSON, because PostgreSQL text cannot contain the NUL character.
- * `databases/postgres/system-tables/schema.ts` replaces the schema name `headrace` with the tables' actual schema.
+ * `databases/postgres/system-tables/system-schema.ts` replaces the schema name `headrace` with the tables' actual schema.
  *
  * The backlog can grow from zero to millions of rows faster than the planner's statistics are updated. So every
  * statement that searches for commands, dead letters or events is planned on each execution, and only one index matches

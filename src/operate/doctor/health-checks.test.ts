@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { Finding } from '../../link/doctor-report-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Command } from '../../owner/command.ts'
+import type { Command } from '../../owner/command-state.ts'
 import { StallTracker } from './stall-tracker.ts'
 import { TenantCounts } from './tenant-counts.ts'
 import { HealthChecks, type HealthCheckSources } from './health-checks.ts'

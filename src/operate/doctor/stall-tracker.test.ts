@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { StoredOutcome } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Command } from '../../owner/command.ts'
+import type { Command } from '../../owner/command-state.ts'
 import { StallTracker } from './stall-tracker.ts'
 
 const commandOf = (key: string) => ({ entry: { key, command: 'order.buy' } }) as Command

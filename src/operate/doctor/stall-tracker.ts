@@ -4,7 +4,7 @@
  */
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
-import type { Command } from '../../owner/command.ts'
+import type { Command } from '../../owner/command-state.ts'
 import type { BatchPhase, StallObserver } from '../../owner/observer.ts'
 
 /** At this limit, the keys that were blocked first are retained. */

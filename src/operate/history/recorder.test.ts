@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { StoredOutcome } from '../../home/contract.ts'
 import { entryOf, outcomeOf } from '../../../test/support/home/harness.ts'
-import type { Command } from '../../owner/command.ts'
+import type { Command } from '../../owner/command-state.ts'
 import { ActivitySamples } from './activity-samples.ts'
 import { RecentCommands } from './recent-commands.ts'
 import { HistoryRecorder } from './recorder.ts'

@@ -14,7 +14,7 @@ import type { Priority } from '../../components/queue/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { FifoSet } from '../../std/collections/fifo-set.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { CommandState } from '../command.ts'
+import type { CommandState } from '../command-state.ts'
 import type { AdmissionControl } from './admission-control.ts'
 import { FairQueue, type Flow } from './fair-queue.ts'
 

@@ -10,7 +10,7 @@ import { noCounts, type StoredOutcome } from '../../home/contract.ts'
 import type { CommandMessage, Taken } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { ValidationQueue } from '../admission/validation-queue.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { outcomeOf } from '../outcome.ts'
 import { nextAppend, Backlog } from './backlog.ts'
 

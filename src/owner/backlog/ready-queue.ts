@@ -1,7 +1,7 @@
 /** Holds the commands that wait in memory, in order of position, and tracks how much memory capacity is left. */
 import type { Limits } from '../../app/options.ts'
 import { Deque } from '../../std/collections/deque.ts'
-import type { CommandState } from '../command.ts'
+import type { CommandState } from '../command-state.ts'
 
 export interface ReadRange {
   readonly after: number

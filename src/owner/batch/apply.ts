@@ -27,7 +27,7 @@
 import { isCatalogConflict, violationOf } from '../../databases/failure-contract.ts'
 import { isInstance } from '../../std/errors/thrown-values.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import {
   crashLimitError,
   isClosed,

@@ -1,5 +1,5 @@
 /** The error with which an attempt of a batch names its failing commands. */
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 export interface Failure {
   readonly command: Command

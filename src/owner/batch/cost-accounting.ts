@@ -3,7 +3,7 @@
  * count, too. Beginning and committing a batch is charged to no command.
  */
 import type { Batch } from '../../home/contract.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 /** The reason why a command that declares `tables` needed separate database round trips. */
 export interface Fallback {

@@ -9,7 +9,7 @@
  */
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { discarded } from './attempt-state.ts'
 import { applyBatch, type BatchContext, type BatchResult } from './batch.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'

@@ -5,7 +5,7 @@
  */
 import type { BatchObserver } from '../../link/contract.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 const heartbeatEveryMs = 100
 

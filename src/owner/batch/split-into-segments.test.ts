@@ -2,7 +2,7 @@ import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { commandFor } from '../../../test/support/commands.ts'
 import { segmentsOf } from './split-into-segments.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 const mix = (commands: number, keys: number): fc.Arbitrary<Command[]> =>
   fc

@@ -11,7 +11,7 @@
  */
 import { cancelCommand } from '../../app/cancel-command.ts'
 import { byTenant, routingPrefixOf } from '../../app/routing.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 export function isBatchedWithTables({ definition }: Command): boolean {
   if (definition?.options.tables === undefined) return false

@@ -19,7 +19,7 @@ import { HeadraceError, headraceErrorOf, isTlsFailure } from '../../std/errors/e
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { endOfTurn } from '../../std/async/coalescer.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { IdLookups } from '../admission/id-lookups.ts'
 import type { QueueWatch } from '../command-queue/poison-messages.ts'
 import type { Backlog } from '../backlog/backlog.ts'

@@ -5,7 +5,7 @@
 import { isSnapshotConflict } from '../../databases/failure-contract.ts'
 import { notify, publish } from '../../std/diagnostics.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 /**
  * The minimum interval between two log lines, and the minimum number of conflicts that justifies a line. The count

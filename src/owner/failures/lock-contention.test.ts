@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { failedCalls } from '../../databases/failure-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { LockContention } from './lock-contention.ts'
 import { StallTracker } from '../../operate/doctor/stall-tracker.ts'
 

@@ -20,7 +20,7 @@ import {
   postpone,
 } from './retry-policy.ts'
 import { resolveOptions } from '../../app/options.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 /** Returns the retry decision for a failed command as one word: 'retry', 'skip' or 'block'. */
 function verdictOf(command: Command, error: unknown): 'retry' | OnDeadLetter {

@@ -21,7 +21,7 @@ import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { failedOutcome } from '../outcome.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { originOf } from './error-origin.ts'
 
 export const retriesDefault = 3

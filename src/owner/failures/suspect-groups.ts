@@ -15,7 +15,7 @@
 import type { Limits } from '../../app/options.ts'
 import type { Entry, Home } from '../../home/contract.ts'
 import type { PreviousOwner } from '../../link/contract.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 /**
  * A crash halves the groups three times. A group costs two commits, but a crash stops all keys for a restart. Among 512

@@ -12,7 +12,7 @@ import { accept, command, defineApp, followUp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
 import { Backlog } from '../backlog/backlog.ts'
-import { entryOf } from '../command.ts'
+import { entryOf } from '../command-state.ts'
 
 test('a command from the queue does not overtake a follow-up that arrived while the memory was full', () => {
   const limits = resolveOptions({ memoryCommandsMax: 16, batchCommandsMax: 16 }, {})

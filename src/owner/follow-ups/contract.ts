@@ -1,7 +1,7 @@
 /** What a batch needs from the owner's follow-ups. */
 import type { Entry } from '../../home/contract.ts'
 import type { FollowUpChanges } from '../../home/follow-up-contract.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import type { Sends } from './send.ts'
 
 export interface BatchEffects {

@@ -5,7 +5,7 @@ import { type FollowUpFailure, type FollowUpOrigin, type StoredFollowUp, substit
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOfJson } from '../../std/json/json-digest.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { type RetryDecision, toDeadLetter } from '../failures/retry-policy.ts'
 import { scopedId } from '../outcome.ts'
 import { type DueFollowUp, keyOfFollowUp } from './due-queue.ts'

@@ -22,7 +22,7 @@ import type { StorageFault } from '../../link/health-contract.ts'
 import { HealthProbe } from '../../std/async/health-probe.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
-import { usesDatabase } from '../command.ts'
+import { usesDatabase } from '../command-state.ts'
 import { ProbeBackoff } from './probe-backoff.ts'
 import { isFatal, isOutage } from '../failures/retry-policy.ts'
 

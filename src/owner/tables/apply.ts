@@ -5,7 +5,7 @@
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { isRefusedStatement, violationOf } from '../../databases/failure-contract.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
 import { isFromPrefetch } from '../failures/contended-rows.ts'
 import { decideRetry, isRowLocked } from '../failures/retry-policy.ts'

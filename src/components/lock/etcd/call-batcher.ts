@@ -14,7 +14,7 @@ import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { Coalescer } from '../../../std/async/coalescer.ts'
-import type { StateChange } from './state.ts'
+import type { StateChange } from './state-change.ts'
 import type { LockStore } from './store.ts'
 import type { EtcdLockNotifications } from './notifications.ts'
 

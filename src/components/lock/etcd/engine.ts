@@ -1,5 +1,5 @@
 /**
- * The lock engine for etcd. The rules are in `state.ts`, the transactions in `store.ts`, and the notifications in
+ * The lock engine for etcd. The rules are in `state-change.ts`, the transactions in `store.ts`, and the notifications in
  * `notifications.ts`. `call-batcher.ts` batches the calls for each key.
  *
  * | etcd key after the prefix | content | when etcd deletes the key |
@@ -20,7 +20,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockRequest, LockStatus } from '../contract.ts'
 import { CallBatcher, type BatchedWork } from './call-batcher.ts'
-import type { StateChange, LockState } from './state.ts'
+import type { StateChange, LockState } from './state-change.ts'
 import { LockStore } from './store.ts'
 import { EtcdLockNotifications } from './notifications.ts'
 

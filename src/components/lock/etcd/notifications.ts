@@ -16,7 +16,7 @@ import { pause } from '../../../std/async/backoff.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import type { LockEvents } from '../contract.ts'
-import type { Push } from './state.ts'
+import type { Push } from './state-change.ts'
 
 const operation = 'listening for locks'
 const renewalsPerLease = 4

@@ -6,7 +6,7 @@
 import { deflateSync, inflateSync } from 'node:zlib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { ageMsOf, type KeyLease } from './key-leases.ts'
-import { type Entry, leftMs, type LockState } from './state.ts'
+import { type Entry, leftMs, type LockState } from './state-change.ts'
 
 const format = 1
 const plainBytesMax = 1_024

@@ -28,7 +28,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { LockStatus } from '../contract.ts'
 import { WriteQueue, type Turn } from './write-queue.ts'
 import { type KeyLease, KeyLeases } from './key-leases.ts'
-import { StateChange, type DeadClients, type Entry, freeState, type LockState, removeRevivedClients, statusOf } from './state.ts'
+import { StateChange, type DeadClients, type Entry, freeState, type LockState, removeRevivedClients, statusOf } from './state-change.ts'
 import { decodeState, encodeState } from './state-encoding.ts'
 import { type EtcdLockNotifications, inboxOf } from './notifications.ts'
 

@@ -1,6 +1,7 @@
 import { describe, it } from 'vitest'
 import { lockConformance } from '../../../deprecated/testing/lock-conformance.ts'
-import { MemoryLockStore, memoryLocks } from './engine.ts'
+import { memoryLocks } from './engine.ts'
+import { MemoryLockStore } from './store.ts'
 
 const store = new MemoryLockStore()
 

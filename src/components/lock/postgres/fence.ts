@@ -9,7 +9,7 @@
 import type { PoolClient } from 'pg'
 import { withScopedClient, postgresMethods } from '../../../connections/transaction-scoped-client.ts'
 import { isConnectionLost, isRefusedAsReadOnly, sqlState } from '../../../connections/postgres/errors.ts'
-import { guardClientErrors, guardPoolErrors } from '../../../connections/postgres/pool.ts'
+import { guardClientErrors, guardPoolErrors } from '../../../connections/postgres/connection-pool.ts'
 import { builtInTypes, isPgClient, queryAsText } from '../../../connections/postgres/result-parsing.ts'
 import { tableRefusedByPolicy } from '../../../connections/postgres/row-security.ts'
 import { refuseRowSecurity } from '../../../connections/postgres/schema.ts'

@@ -5,7 +5,7 @@
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { type Release, withTimeout } from '../../../std/async/timeout.ts'
-import type { RabbitConnection } from './connection.ts'
+import type { RabbitmqConnection } from './connection.ts'
 import { channelError, isOutOfChannels, warnOfTimeout } from './errors.ts'
 import type { ResolvedOptions } from './options.ts'
 
@@ -100,7 +100,7 @@ export async function brokerCall<T>(options: ResolvedOptions, action: string, wo
  * Uses an overflow connection at the broker's channel limit. Errors on the channel are reported through its calls and
  * its 'close' event.
  */
-export async function openChannel(connection: RabbitConnection, options: ResolvedOptions): Promise<Channel> {
+export async function openChannel(connection: RabbitmqConnection, options: ResolvedOptions): Promise<Channel> {
   const model = await connection.acquire(options.timeoutMs)
   const opening = model.createChannel().then(
     (channel) => channel.on('error', (error) => warnOfTimeout(options, error)),
@@ -124,7 +124,7 @@ export async function closeChannel(options: ResolvedOptions, channel: Channel): 
 }
 
 export async function withChannel<T>(
-  connection: RabbitConnection,
+  connection: RabbitmqConnection,
   options: ResolvedOptions,
   run: (channel: Channel) => Promise<T>,
 ): Promise<T> {

@@ -45,11 +45,11 @@ interface ConnectionEvents {
   unblocked: []
 }
 
-export class RabbitConnection extends EventEmitter<ConnectionEvents> {
+export class RabbitmqConnection extends EventEmitter<ConnectionEvents> {
   readonly #options: ResolvedOptions
   readonly #role: string
   readonly #number: number
-  #overflow: RabbitConnection | null = null
+  #overflow: RabbitmqConnection | null = null
   readonly #waiters = new Set<Deferred<ChannelModel>>()
   readonly #lifetime = new Lifetime(queueClosed)
   /** Belongs to the most recent socket, and starts before the socket connects. */
@@ -114,14 +114,14 @@ export class RabbitConnection extends EventEmitter<ConnectionEvents> {
     }
   }
 
-  overflowConnection(): RabbitConnection {
+  overflowConnection(): RabbitmqConnection {
     this.#lifetime.throwIfClosed()
     if (this.#number >= connectionsMax)
       throw new HeadraceError(
         'engine-unavailable',
         `All channels of ${connectionsMax} connections to RabbitMQ at ${this.#options.target.address} are in use. Raise channel_max on the broker: each consumed partition uses two channels.`,
       )
-    this.#overflow ??= new RabbitConnection(this.#options, this.#role, this.#number + 1)
+    this.#overflow ??= new RabbitmqConnection(this.#options, this.#role, this.#number + 1)
     return this.#overflow
   }
 

@@ -23,11 +23,11 @@ import {
 } from '../contract.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
-import { RabbitConnection } from './connection.ts'
+import { RabbitmqConnection } from './connection.ts'
 import { type ResolvedOptions, resolveOptions, type RabbitmqQueueOptions } from './options.ts'
 import { findPartitions, hasExchange, hasFirstFormat } from './inspection/find-topic.ts'
 import { Publisher } from './publishing/publisher.ts'
-import { RabbitTopic } from './topic.ts'
+import { RabbitmqTopic } from './topic.ts'
 import { declareTopic, reusesIdsName } from './topology.ts'
 import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'
 import { withOldCapabilities } from '../../../deprecated/queue/capabilities.ts'
@@ -88,16 +88,16 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
   readonly engine = 'rabbitmq'
   readonly capabilities = rabbitmqQueueCapabilities
   readonly options: ResolvedOptions
-  readonly consuming: RabbitConnection
+  readonly consuming: RabbitmqConnection
   readonly publisher: Publisher
-  readonly #publishing: RabbitConnection
-  readonly #topics = new Map<string, RabbitTopic>()
+  readonly #publishing: RabbitmqConnection
+  readonly #topics = new Map<string, RabbitmqTopic>()
   readonly #lifetime = new Lifetime(queueClosed)
 
   constructor(options: RabbitmqQueueOptions) {
     this.options = resolveOptions(options)
-    this.#publishing = new RabbitConnection(this.options, 'publisher')
-    this.consuming = new RabbitConnection(this.options, 'consumer')
+    this.#publishing = new RabbitmqConnection(this.options, 'publisher')
+    this.consuming = new RabbitmqConnection(this.options, 'consumer')
     this.publisher = new Publisher(this.#publishing, this.options)
   }
 
@@ -177,9 +177,9 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
   }
 
   /** While the caller was waiting for the broker, another call may have created the topic's object, or closed the engine. */
-  #topic(name: string, partitions: number, isFirstFormat: boolean): RabbitTopic {
+  #topic(name: string, partitions: number, isFirstFormat: boolean): RabbitmqTopic {
     this.#lifetime.throwIfClosed()
-    const topic = this.#topics.get(name) ?? new RabbitTopic(this, name, partitions, isFirstFormat)
+    const topic = this.#topics.get(name) ?? new RabbitmqTopic(this, name, partitions, isFirstFormat)
     this.#topics.set(name, topic)
     return topic
   }

@@ -16,7 +16,7 @@ import { pause } from '../../../std/async/backoff.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { fieldOf } from '../../../std/errors/thrown-values.ts'
 import { brokerCall, queueStateOf, withChannel } from './channel-calls.ts'
-import type { RabbitConnection } from './connection.ts'
+import type { RabbitmqConnection } from './connection.ts'
 import { warnOfFull } from './errors.ts'
 import type { ResolvedOptions } from './options.ts'
 import { evictedQueueName, hasEvictedQueue } from './topology.ts'
@@ -79,7 +79,7 @@ export async function rejectEvicted(channel: Channel, options: ResolvedOptions, 
 }
 
 /** Counts the messages in the companion queue. */
-export async function countEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<number> {
+export async function countEvicted(connection: RabbitmqConnection, options: ResolvedOptions, queue: string): Promise<number> {
   try {
     return (await withChannel(connection, options, (channel) => queueStateOf(channel, options, evictedQueueName(queue)))).ready
   } catch (error) {
@@ -95,7 +95,7 @@ const isMissing = (error: unknown): boolean => HeadraceError.is(error) && error.
  * Resolves when all evicted messages are back, or when no more arrive. `expected` is the number of messages that the
  * queue is known to have. It is needed because a message in transit between two queues is counted in neither.
  */
-export async function restoreEvicted(connection: RabbitConnection, options: ResolvedOptions, queue: string, expected = 0): Promise<void> {
+export async function restoreEvicted(connection: RabbitmqConnection, options: ResolvedOptions, queue: string, expected = 0): Promise<void> {
   if (!hasEvictedQueue(queue)) return
   try {
     await withChannel(connection, options, async (channel) => {

@@ -23,7 +23,7 @@ import {
   warningsOf,
 } from '../../../../test/support/queue/rabbitmq-fixture.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
-import type { RabbitTopic } from './topic.ts'
+import type { RabbitmqTopic } from './topic.ts'
 import { againQueueName, intakeName, partitionQueueName, delayQueueName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
@@ -348,7 +348,7 @@ describe.skipIf(missing !== null)(`RabbitMQ under limits${missing === null ? '' 
       await server.ctl('set_vm_memory_high_watermark', 'absolute', '1MB')
       const alarmAt = performance.now()
       try {
-        await expect.poll(() => (topic as RabbitTopic).publisher.probeAlarm()).not.toBeNull()
+        await expect.poll(() => (topic as RabbitmqTopic).publisher.probeAlarm()).not.toBeNull()
         lease = await shared(topic)
         await lease.record([{ message: await next(), attempts: 1, crashes: 1 }])
         const failing = await next()

@@ -17,7 +17,7 @@ import { rabbitmqQueue } from './engine.ts'
 import { OrderedLease } from './leases/ordered-lease.ts'
 import type { RabbitmqQueueOptions } from './options.ts'
 import { LeaseToken } from './leases/lease-token.ts'
-import type { RabbitTopic } from './topic.ts'
+import type { RabbitmqTopic } from './topic.ts'
 import { againQueueName, declareLease, leaseName, partitionQueueName } from './topology.ts'
 
 const missing = serverMissing('rabbitmq')
@@ -83,10 +83,10 @@ function holding(method: keyof typeof methods) {
   return { meddle: intercept, begin, end: over.resolve }
 }
 
-const stateIn = ({ consuming, options }: RabbitTopic, queue: string) =>
+const stateIn = ({ consuming, options }: RabbitmqTopic, queue: string) =>
   withChannel(consuming, options, (channel) => queueStateOf(channel, options, queue))
 
-async function granted(topic: RabbitTopic, partition: number): Promise<QueueLease> {
+async function granted(topic: RabbitmqTopic, partition: number): Promise<QueueLease> {
   for (;;) {
     const lease = await topic.lease({ group: 'g', partition, ttlMs: 60_000 })
     if (lease !== null) return lease
@@ -117,7 +117,7 @@ describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${m
       ...options,
     })
     onTestFinished(() => engine.close())
-    const topic = (await withRetry(() => engine.declare({ name: 't', partitions: 1, groups: ['g'], messagesMax }))) as RabbitTopic
+    const topic = (await withRetry(() => engine.declare({ name: 't', partitions: 1, groups: ['g'], messagesMax }))) as RabbitmqTopic
     return { engine, topic }
   }
 

@@ -30,7 +30,7 @@ import { allPartitions, isTracked, lowestPartition } from '../partition.ts'
 import { afterLatest, scheduleFields } from '../schedules/schedule-contract.ts'
 import { OutgoingMessage } from './publishing/outgoing-message.ts'
 import { brokerCall, queueStateOf, withChannel } from './channel-calls.ts'
-import type { RabbitConnection } from './connection.ts'
+import type { RabbitmqConnection } from './connection.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { DelayedMessages } from './delayed-messages.ts'
 import { DepthLimit } from './publishing/depth-limit.ts'
@@ -38,7 +38,7 @@ import { hasQueue } from './inspection/find-topic.ts'
 import { IntakeRouter } from './intake-router.ts'
 import { LeaseQueues } from './leases/lease-queues.ts'
 import { probeQueue } from './inspection/queue-probes.ts'
-import type { LeaseHost, RabbitLease } from './leases/lease.ts'
+import type { LeaseHost, RabbitmqLease } from './leases/lease.ts'
 import type { ResolvedOptions } from './options.ts'
 import { OrderedLease } from './leases/ordered-lease.ts'
 import { peek } from './inspection/peek.ts'
@@ -56,18 +56,18 @@ const scheduleKeyPrefix = 'due'
 /** The pause between two attempts to acquire a schedule that another process has locked. */
 const scheduleRetryMs = 200
 
-export class RabbitTopic implements QueueTopic, LeaseHost {
+export class RabbitmqTopic implements QueueTopic, LeaseHost {
   readonly name: string
   readonly partitions: number
   readonly isFirstFormat: boolean
   reusesIds = false
   readonly options: ResolvedOptions
-  readonly consuming: RabbitConnection
+  readonly consuming: RabbitmqConnection
   readonly publisher: Publisher
   readonly #groups = new Map<string, DeadLetters>()
   readonly #paused = new Set<string>()
   readonly #lastConsumerCounts = new Map<string, number>()
-  readonly #leases = new Set<RabbitLease>()
+  readonly #leases = new Set<RabbitmqLease>()
   readonly #leaseQueues = new LeaseQueues(this)
   readonly #depthLimit: DepthLimit
   readonly #delayed: DelayedMessages
@@ -319,7 +319,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
     checkConfirmed(messages, await this.publisher.send(messages))
   }
 
-  onLeaseEnded(lease: RabbitLease): void {
+  onLeaseEnded(lease: RabbitmqLease): void {
     this.#leases.delete(lease)
   }
 
@@ -375,7 +375,7 @@ export class RabbitTopic implements QueueTopic, LeaseHost {
   }
 
   /** The shared partition has one lease for each consumer in this process. */
-  #leasesOf(group: string, partition: number): RabbitLease[] {
+  #leasesOf(group: string, partition: number): RabbitmqLease[] {
     const leased = Math.max(partition, sharedPartition)
     return [...this.#leases].filter((lease) => lease.group === group && lease.partition === leased)
   }

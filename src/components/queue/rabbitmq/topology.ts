@@ -34,7 +34,7 @@ import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { partitionName, partitionsDiffer, type TopicOptions } from '../contract.ts'
 import { allPartitions } from '../partition.ts'
 import { brokerCall, withChannel } from './channel-calls.ts'
-import type { RabbitConnection } from './connection.ts'
+import type { RabbitmqConnection } from './connection.ts'
 import { brokerReasonOf, replyCode } from './errors.ts'
 import type { ResolvedOptions } from './options.ts'
 
@@ -116,7 +116,7 @@ export function queuesOf(topic: string, group: string, partitions: number): Queu
  * creation lets `hasFirstFormat` detect the format, even if the declaration is interrupted at any point.
  */
 export function declareTopic(
-  connection: RabbitConnection,
+  connection: RabbitmqConnection,
   options: ResolvedOptions,
   { name, partitions, groups, reusesIds }: Omit<TopicOptions, 'messagesMax'>,
   isFirstFormat: boolean,
@@ -147,7 +147,7 @@ export function declareTopic(
 
 /** Returns true if the queue is guarded. A missing queue is created as guarded if `guess` is true. */
 export async function declareGuardedOrLegacy(
-  connection: RabbitConnection,
+  connection: RabbitmqConnection,
   options: ResolvedOptions,
   queue: QueueSpec,
   guess = true,

@@ -20,7 +20,7 @@ import { seesTriggersSql } from '../../../connections/mysql/trigger-privilege.ts
 import { awaitAllPrepared } from './prepared-writers.ts'
 import { viewOrRoutineQuery } from './stored-programs.ts'
 import { type TableCondition, triggerExistsSql } from './triggers.ts'
-import { definitionOf, definitionQuery, keySignatureOf, quoted, quotedTable } from './table-metadata.ts'
+import { definitionOf, definitionQuery, keySignatureOf, quoted, quotedTable } from './table-metadata-cache.ts'
 import { binaryCollation, caseOnlyCollation, asciiCompatibleCharset, sortedLengthMax } from '../methods/columns.ts'
 
 /** The meaning of a backslash depends on the SQL mode, so a name with one is written in hex. */

@@ -1,5 +1,5 @@
 /**
- * Verifies that the tables that a transaction uses still match their cached metadata (`table-metadata.ts`).
+ * Verifies that the tables that a transaction uses still match their cached metadata (`table-metadata-cache.ts`).
  *
  * The first statement on a table is followed by a query for the table's definition, in the same call. The statement
  * locks the table against ALTER TABLE until the transaction ends, so one check per transaction is enough. If the
@@ -7,7 +7,7 @@
  */
 import type { Row } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { type TableMetadataCache, definitionOf, definitionQuery, type TableMetadata, nullIfInaccessible } from './table-metadata.ts'
+import { type TableMetadataCache, definitionOf, definitionQuery, type TableMetadata, nullIfInaccessible } from './table-metadata-cache.ts'
 import type { Connection, RunOptions } from '../../../connections/mysql/connection.ts'
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'
 

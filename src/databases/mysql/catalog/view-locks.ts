@@ -5,7 +5,7 @@
 import { splitTableName } from '../../sql/validate-sql-input.ts'
 import type { Quote } from '../methods/values.ts'
 import type { QueryFunction } from '../system-tables/location.ts'
-import { nullIfInaccessible, quotedTable } from './table-metadata.ts'
+import { nullIfInaccessible, quotedTable } from './table-metadata-cache.ts'
 
 const subqueryInFrom = /(?:\bfrom|join|lateral)[ (]*\(select |(?:^|\()with |json_table\(.*\(select /is
 const sourceTable = /(?:\bfrom|join) \(*`((?:[^`]|``)+)`\.`((?:[^`]|``)+)`/gi

@@ -1,7 +1,7 @@
 /** Asks the server which input rows match an existing row, and which of them match the same row. */
 import { rowsOf } from '../../../connections/mysql/results.ts'
 import { positionsColumn } from '../../sql/returning.ts'
-import { quoted, type TableMetadata } from '../catalog/table-metadata.ts'
+import { quoted, type TableMetadata } from '../catalog/table-metadata-cache.ts'
 import { asStored, type Column } from './columns.ts'
 import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
 import { type KeyedTable, type Literals, lookupStatement } from './updates.ts'

@@ -7,7 +7,7 @@ import type { Connection, RunOptions } from '../../../connections/mysql/connecti
 import { execute, rowsOf, shortFloatsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row, SqlValue } from '../../contract.ts'
-import type { TableMetadata } from '../catalog/table-metadata.ts'
+import type { TableMetadata } from '../catalog/table-metadata-cache.ts'
 import { shortestFloat } from '../../sql/value-types.ts'
 import { isLossyFloat } from './columns.ts'
 import { variablesOf } from './session-variables.ts'

@@ -12,7 +12,7 @@
 import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
 import { changedRows, type Result, rowsOf } from '../../../connections/mysql/results.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
-import type { TableMetadata } from '../catalog/table-metadata.ts'
+import type { TableMetadata } from '../catalog/table-metadata-cache.ts'
 import type { Column } from './columns.ts'
 import { lockExisting, storedKeysOf } from './existing-rows.ts'
 import { columnIndexOf, type LiteralRows, type StatementSender, subsetOf } from './statement-sender.ts'

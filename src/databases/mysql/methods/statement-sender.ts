@@ -1,6 +1,6 @@
 /** Defines what the builders of MySQL's write statements need from the database method call that they work for. */
 import type { Result } from '../../../connections/mysql/results.ts'
-import { quoted, type TableMetadata } from '../catalog/table-metadata.ts'
+import { quoted, type TableMetadata } from '../catalog/table-metadata-cache.ts'
 import type { Literals } from './updates.ts'
 
 export interface LiteralRows {

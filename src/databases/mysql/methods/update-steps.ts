@@ -11,7 +11,7 @@
 import { matchedRows, rowsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row } from '../../contract.ts'
-import type { TableMetadata } from '../catalog/table-metadata.ts'
+import type { TableMetadata } from '../catalog/table-metadata-cache.ts'
 import { areDistinct, exceedsScale } from './columns.ts'
 import { lockExisting } from './existing-rows.ts'
 import type { StatementSender } from './statement-sender.ts'

@@ -10,7 +10,7 @@
  * - The table has a key WITHOUT OVERLAPS, or the upsert has nothing to update and must not fire an update trigger.
  */
 import { errno, errnoOf } from '../../../connections/mysql/errors.ts'
-import { quoted } from '../catalog/table-metadata.ts'
+import { quoted } from '../catalog/table-metadata-cache.ts'
 import { lockExisting, storedKeysOf } from './existing-rows.ts'
 import {
   allowsNoopUpdate,

@@ -1,6 +1,6 @@
 /** Finds user variables, such as `@tenant`, in SQL text. A returned name has its ASCII letters in lower case, and quotes only if it needs them. */
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { quoted } from '../catalog/table-metadata.ts'
+import { quoted } from '../catalog/table-metadata-cache.ts'
 
 /** The strings of a stored program match too. So matches may overlap, and only names that the server accepts are found. */
 const plainName = /([\w$.\u0080-\ud7ff\ue000-\uffff]{1,64})(?![\w$.])/.source

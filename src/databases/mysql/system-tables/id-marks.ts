@@ -19,7 +19,7 @@ import type { ReadDatabase, Row } from '../../contract.ts'
 import type { MethodCall, SqlCall } from '../../sql/method-call.ts'
 import { autoIncrementOf, type IdColumn, type IdRequest, type InsertCall, markAfter, withIdsAfter } from '../../sql/id-reservation.ts'
 import { splitTableName } from '../../sql/validate-sql-input.ts'
-import { definitionQuery, quoted, quotedTable } from '../catalog/table-metadata.ts'
+import { definitionQuery, quoted, quotedTable } from '../catalog/table-metadata-cache.ts'
 import type { Quote } from '../methods/values.ts'
 import type { Layout } from './table-name-layouts.ts'
 

@@ -11,7 +11,7 @@ import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 import type { Row } from '../../contract.ts'
 import { positionsColumn } from '../../sql/returning.ts'
 import { satisfies } from '../catalog/column-constraints.ts'
-import type { ColumnType, TableTypes } from '../catalog/table-metadata.ts'
+import type { ColumnType, TableTypes } from '../catalog/table-metadata-cache.ts'
 import { asInColumn, type InputRows, nullsAreEqualSql } from './duplicate-keys.ts'
 import { numberOf } from './repeated-keys.ts'
 

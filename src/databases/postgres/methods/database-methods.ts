@@ -26,7 +26,13 @@
 import type { Row, SqlValue, InternalSelectOptions } from '../../contract.ts'
 import { isRead, type InternalInsertOptions, type SqlCall, type TableCall } from '../../sql/method-call.ts'
 import { columnsOf, nonKeyColumns, IdentifierQuoter } from '../../sql/validate-sql-input.ts'
-import { type ColumnType, definitionChecksum, primaryKeyChecksum, type TableMetadata, type TableTypes } from '../catalog/table-metadata.ts'
+import {
+  type ColumnType,
+  definitionChecksum,
+  primaryKeyChecksum,
+  type TableMetadata,
+  type TableTypes,
+} from '../catalog/table-metadata-cache.ts'
 import { selectWithoutSkipping } from './concurrent-rows.ts'
 import { oneByOne, splitIntoRuns } from './repeated-keys.ts'
 import { inColumnCollation, groupsOf, mayHaveDuplicateKeys, collateClause } from './duplicate-keys.ts'

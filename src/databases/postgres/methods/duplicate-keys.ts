@@ -6,7 +6,7 @@
  * them takes effect immediately.
  */
 import type { Row } from '../../contract.ts'
-import type { ColumnType, TableTypes } from '../catalog/table-metadata.ts'
+import type { ColumnType, TableTypes } from '../catalog/table-metadata-cache.ts'
 import { nameLiteral } from '../../../connections/postgres/schema.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 

@@ -5,7 +5,7 @@
 import type { Row, SqlValue } from '../../contract.ts'
 import type { TableCall } from '../../sql/method-call.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
-import type { TableMetadata } from '../catalog/table-metadata.ts'
+import type { TableMetadata } from '../catalog/table-metadata-cache.ts'
 
 const moneyAsText = ({ types, moneySeparator = '.' }: TableMetadata, column: string, value: SqlValue): SqlValue =>
   Number.isFinite(value) && types.get(column)?.type === 'money' ? String(value).replace('.', moneySeparator) : value

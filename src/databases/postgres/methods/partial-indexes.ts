@@ -13,7 +13,7 @@ import type { Result } from '../../../connections/postgres/pipeline.ts'
 import { quoteIdentifier } from '../../../std/text/sql-names.ts'
 import type { Row } from '../../contract.ts'
 import { positionsColumn } from '../../sql/returning.ts'
-import type { ColumnType, TableTypes, UniqueKey } from '../catalog/table-metadata.ts'
+import type { ColumnType, TableTypes, UniqueKey } from '../catalog/table-metadata-cache.ts'
 import type { InputRows } from './duplicate-keys.ts'
 
 export const isOnColumns = ({ columns }: UniqueKey, key: readonly string[]): boolean =>

@@ -10,7 +10,7 @@
 import type { Row } from '../../contract.ts'
 import { unknown } from '../../table-contract.ts'
 import { satisfies } from '../catalog/column-constraints.ts'
-import type { ColumnType, TableMetadata, TableTypes } from '../catalog/table-metadata.ts'
+import type { ColumnType, TableMetadata, TableTypes } from '../catalog/table-metadata-cache.ts'
 
 /** Describes what a call does to an existing row. */
 export interface RowChange {

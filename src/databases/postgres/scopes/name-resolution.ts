@@ -3,7 +3,7 @@
  * has other privileges. So each combination of a role and a search path has its own cache of table metadata.
  */
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
-import { TableMetadataCache } from '../catalog/table-metadata.ts'
+import { TableMetadataCache } from '../catalog/table-metadata-cache.ts'
 
 export interface NameResolution {
   readonly role: string

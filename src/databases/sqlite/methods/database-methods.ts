@@ -34,7 +34,8 @@ import { changedColumns, nonKeyColumns, IdentifierQuoter, refuseSystemTables, st
 import { valueRefusedError } from '../../../std/errors/value-refused.ts'
 import { allRows, type BindValue, exactRows, isSafe, narrowInteger, semicolons } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
-import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
+import { isLargeInteger, findArithmeticOperands } from './large-numbers.ts'
+import { LegacyKeys } from './legacy-keys.ts'
 import { type PackedRows, rowOf, withoutColumns } from './flattened-row-values.ts'
 import { isCheckFailure, type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
 import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
@@ -267,7 +268,7 @@ export class DatabaseMethods {
           return `in (${json === null ? values.map((value) => bind(column, value)).join(', ') : `select +value from json_each(${bind(column, json)})`})`
         },
       }
-      // A large integer may be stored in two spellings (`large-numbers.ts`).
+      // A large integer may be stored in two spellings (`legacy-keys.ts`).
       const conditions = selection.conditions.map((each) =>
         each.operator === '=' && isLargeInteger(each.values[0]) ? { ...each, operator: 'in' as const } : each,
       )

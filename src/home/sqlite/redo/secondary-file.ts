@@ -4,7 +4,7 @@
  * and the next start restores anything that a crash has lost.
  *
  * The redo must reproduce every change of a batch. A SQLite session records the rows, but not their rowids (rowids.ts)
- * or the AUTOINCREMENT counters, so these are added. Tables (replayability-checks.ts) and rows (null-keys.ts) whose changes
+ * or the AUTOINCREMENT counters, so these are added. Tables (replayability-checks.ts) and rows (null-key-guard.ts) whose changes
  * cannot be recorded are refused.
  */
 import type { Session } from '@photostructure/sqlite'
@@ -12,7 +12,7 @@ import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { insertsIn, readChangeset, withInserts } from './changeset.ts'
 import type { AppFile } from '../app-file.ts'
-import { NullKeyGuard } from './null-keys.ts'
+import { NullKeyGuard } from './null-key-guard.ts'
 import { updateMarker } from '../last-batch-marker.ts'
 import { dropTemporaryTriggers } from '../temporary-triggers.ts'
 import type { Redo } from './redo-log.ts'

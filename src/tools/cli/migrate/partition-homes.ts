@@ -6,7 +6,7 @@ import type { Definition } from '../../../app/definition.ts'
 import { checkPartitionable, routingRulesOf } from '../../../app/partitioning.ts'
 import type { Finding, Participant, ParticipantHandle } from '../../../databases/participant-contract.ts'
 import type { PostgresParticipant } from '../../../databases/postgres/participant.ts'
-import { partitionAccessRemedy } from '../../../databases/postgres/system-tables/schema.ts'
+import { partitionAccessRemedy } from '../../../databases/postgres/system-tables/system-schema.ts'
 import type { ServerLayout } from '../../../home/partition-contract.ts'
 import {
   checkConnections,

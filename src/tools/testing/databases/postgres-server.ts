@@ -1,6 +1,6 @@
 /** Creates and drops scratch databases on a PostgreSQL server. This file loads `pg`, so import it only on demand. */
 import { sqlLiteral } from '../../../connections/migration-steps.ts'
-import { ConnectionPool } from '../../../connections/postgres/pool.ts'
+import { ConnectionPool } from '../../../connections/postgres/connection-pool.ts'
 import { postgresSettings, standardPostgresUrl } from '../../../connections/postgres/url.ts'
 import type { Row } from '../../../databases/contract.ts'
 import { postgres } from '../../../databases/postgres/database.ts'

@@ -12,7 +12,7 @@ import type { Channel } from 'amqplib'
 import { HeadraceError } from '../../../../std/errors/errors.ts'
 import { checkQueueName, partitionsLimit, topicUnknown } from '../../contract.ts'
 import { brokerCall, queueStateOf, withChannel } from '../channel-calls.ts'
-import type { RabbitConnection } from '../connection.ts'
+import type { RabbitmqConnection } from '../connection.ts'
 import type { ResolvedOptions } from '../options.ts'
 import {
   deadLetterQueueName,
@@ -28,7 +28,7 @@ import {
 
 /** Throws 'topic-unknown' if the topic or one of the groups does not exist. */
 export async function findPartitions(
-  connection: RabbitConnection,
+  connection: RabbitmqConnection,
   options: ResolvedOptions,
   topic: string,
   groups: readonly string[],
@@ -55,26 +55,26 @@ export async function findPartitions(
  * creates a `first-format` exchange to record the format, and then adds the delay queues. A new topic is never mistaken
  * for an old one, because it gets its intake only after its delay queues.
  */
-export async function hasFirstFormat(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<boolean> {
+export async function hasFirstFormat(connection: RabbitmqConnection, options: ResolvedOptions, topic: string): Promise<boolean> {
   const isPresent = (queue: string): Promise<boolean> => hasQueue(connection, options, queue)
   if (!(await isPresent(intakeName(topic)))) return false
   if (!(await isPresent(delayQueueName(topic, delayStepsMs[0] as number)))) return true
   return hasExchange(connection, options, firstFormatName(topic))
 }
 
-export const hasQueue = (connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<boolean> =>
+export const hasQueue = (connection: RabbitmqConnection, options: ResolvedOptions, queue: string): Promise<boolean> =>
   exists(connection, options, (channel) => queueStateOf(channel, options, queue))
 
-export const hasExchange = (connection: RabbitConnection, options: ResolvedOptions, exchange: string): Promise<boolean> =>
+export const hasExchange = (connection: RabbitmqConnection, options: ResolvedOptions, exchange: string): Promise<boolean> =>
   exists(connection, options, (channel) => brokerCall(options, `inspecting exchange '${exchange}'`, channel.checkExchange(exchange)))
 
-async function declaredPartitions(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<number> {
+async function declaredPartitions(connection: RabbitmqConnection, options: ResolvedOptions, topic: string): Promise<number> {
   if (!(await hasExchange(connection, options, declaredName(topic)))) throw topicUnknown(topic)
   return definedPartitions(connection, options, topic)
 }
 
 /** Returns the number of partitions that is stored for a topic, even if the topic's declaration is incomplete. */
-export async function definedPartitions(connection: RabbitConnection, options: ResolvedOptions, topic: string): Promise<number> {
+export async function definedPartitions(connection: RabbitmqConnection, options: ResolvedOptions, topic: string): Promise<number> {
   if (!(await hasQueue(connection, options, definitionName(topic)))) throw topicUnknown(topic)
   try {
     // One queue of the topic stores the number of partitions as its maximum length. Declare that queue with the invalid length
@@ -107,7 +107,7 @@ async function countPartitions(isPresent: (partition: number) => Promise<boolean
 
 /** Each probe uses a separate channel, because the broker closes the channel if the object is missing. */
 async function exists(
-  connection: RabbitConnection,
+  connection: RabbitmqConnection,
   options: ResolvedOptions,
   probe: (channel: Channel) => Promise<unknown>,
 ): Promise<boolean> {

@@ -10,7 +10,7 @@
 import { HeadraceError } from '../../../../std/errors/errors.ts'
 import { partitionName, type QueueMessage, sharedPartition } from '../../contract.ts'
 import { queueStateOf, withChannel } from '../channel-calls.ts'
-import type { RabbitLease } from '../leases/lease.ts'
+import type { RabbitmqLease } from '../leases/lease.ts'
 import { countIntake, type InspectionHost } from './inspection-lock.ts'
 import { againQueueName, partitionQueueName } from '../topology.ts'
 
@@ -20,7 +20,7 @@ export async function peek(
   group: string,
   partition: number,
   limit: number,
-  leases: () => readonly RabbitLease[],
+  leases: () => readonly RabbitmqLease[],
 ): Promise<QueueMessage[]> {
   const { name, consuming, options } = host
   const held = (): QueueMessage[] =>

@@ -28,7 +28,7 @@ import { statusOf } from '../../status/status.ts'
 import { browse, browseMax } from './browse.ts'
 import { queueStateOf, withChannel } from '../channel-calls.ts'
 import type { RabbitmqQueueOptions } from '../options.ts'
-import type { RabbitTopic } from '../topic.ts'
+import type { RabbitmqTopic } from '../topic.ts'
 import { againQueueName, deadLetterQueueName, intakeName, partitionQueueName, statusStreamName } from '../topology.ts'
 
 const missing = serverMissing('rabbitmq')
@@ -43,8 +43,8 @@ describe.skipIf(missing !== null)(`the operator API on RabbitMQ${missing === nul
   afterEach(closeClients)
 
   const opened = async (name = newTopic(), options: RabbitmqQueueOptions = {}) =>
-    (await declare((await newClient(server, options)).engine, name)) as RabbitTopic
-  const put = (topic: RabbitTopic, routingKey: string, count: number) =>
+    (await declare((await newClient(server, options)).engine, name)) as RabbitmqTopic
+  const put = (topic: RabbitmqTopic, routingKey: string, count: number) =>
     topic.sendConfirmed(
       upTo(count).map((n) => ({ exchange: '', routingKey, content: Buffer.from(String(n)), properties: { messageId: `m-${n}` } })),
     )

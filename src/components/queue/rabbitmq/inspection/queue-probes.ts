@@ -6,13 +6,13 @@
  */
 import type { Channel } from 'amqplib'
 import { closeChannel, openChannel, type QueueState, queueStateOf } from '../channel-calls.ts'
-import type { RabbitConnection } from '../connection.ts'
+import type { RabbitmqConnection } from '../connection.ts'
 import type { ResolvedOptions } from '../options.ts'
 
-const spareChannels = new WeakMap<RabbitConnection, Channel>()
+const spareChannels = new WeakMap<RabbitmqConnection, Channel>()
 const closedChannels = new WeakSet<Channel>()
 
-export async function probeQueue(connection: RabbitConnection, options: ResolvedOptions, queue: string): Promise<QueueState> {
+export async function probeQueue(connection: RabbitmqConnection, options: ResolvedOptions, queue: string): Promise<QueueState> {
   const spare = spareChannels.get(connection)
   spareChannels.delete(connection)
   const channel = spare === undefined || closedChannels.has(spare) ? await open(connection, options) : spare
@@ -25,7 +25,7 @@ export async function probeQueue(connection: RabbitConnection, options: Resolved
   }
 }
 
-async function open(connection: RabbitConnection, options: ResolvedOptions): Promise<Channel> {
+async function open(connection: RabbitmqConnection, options: ResolvedOptions): Promise<Channel> {
   const channel = await openChannel(connection, options)
   return channel.once('close', () => closedChannels.add(channel))
 }

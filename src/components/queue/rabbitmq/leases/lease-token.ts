@@ -32,14 +32,14 @@ import { Lifetime } from '../../../../std/async/lifetime.ts'
 import { Coalescer } from '../../../../std/async/coalescer.ts'
 import { withTimeout } from '../../../../std/async/timeout.ts'
 import { brokerCall, closeChannel, openChannel, queueStateOf } from '../channel-calls.ts'
-import type { RabbitConnection } from '../connection.ts'
+import type { RabbitmqConnection } from '../connection.ts'
 import { channelError } from '../errors.ts'
 import type { ResolvedOptions } from '../options.ts'
 import type { Publisher } from '../publishing/publisher.ts'
 
 export interface BrokerContext {
   readonly options: ResolvedOptions
-  readonly consuming: RabbitConnection
+  readonly consuming: RabbitmqConnection
   readonly publisher: Publisher
 }
 

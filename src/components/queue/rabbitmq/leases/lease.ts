@@ -51,10 +51,10 @@ export interface LeaseHost extends BrokerContext, Partitioning {
   /** Rejects unless the broker confirms all messages. */
   sendConfirmed(messages: readonly Outgoing[]): Promise<void>
   addDeadLetter(lease: QueueLease, message: QueueMessage, reason: DeathReason, raw: ConsumeMessage | null): Promise<void>
-  onLeaseEnded(lease: RabbitLease): void
+  onLeaseEnded(lease: RabbitmqLease): void
 }
 
-export abstract class RabbitLease implements QueueLease {
+export abstract class RabbitmqLease implements QueueLease {
   readonly group: string
   readonly partition: number
   readonly epoch: number

@@ -20,7 +20,7 @@ import { jobOf, dedupeKey } from '../../reused-message-ids.ts'
 import { waitForRequeue } from '../inspection/browse.ts'
 import { closeChannel, openChannel, flushAcknowledgements } from '../channel-calls.ts'
 import type { Delivered } from './deliveries.ts'
-import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
+import { finishMsMax, firstTag, type LeaseHost, RabbitmqLease } from './lease.ts'
 import { requeueCopyOf, requeueAfter } from './requeue.ts'
 import type { LeaseToken } from './lease-token.ts'
 import { partitionQueueName } from '../topology.ts'
@@ -33,7 +33,7 @@ const ageShareMax = 2 / 3
 const attemptsKey = (dedupeId: string, redriven = 0): string => (redriven === 0 ? dedupeId : `${dedupeId} ${redriven}`)
 const attemptsKeyOf = (message: QueueMessage): string => attemptsKey(dedupeKey(message.id, jobOf(message)), message.redriven)
 
-export class OrderedLease extends RabbitLease {
+export class OrderedLease extends RabbitmqLease {
   readonly #token: LeaseToken
   readonly #queue: string
   /** Never rejects. */

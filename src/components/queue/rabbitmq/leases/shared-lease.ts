@@ -23,7 +23,7 @@ import type { LeaseOptions, QueueMessage, Tried, Tries } from '../../contract.ts
 import { keylessPartitions } from '../../partition.ts'
 import { brokerCall, openChannel, queueStateOf } from '../channel-calls.ts'
 import type { Delivered } from './deliveries.ts'
-import { finishMsMax, firstTag, type LeaseHost, RabbitLease } from './lease.ts'
+import { finishMsMax, firstTag, type LeaseHost, RabbitmqLease } from './lease.ts'
 import { checkConfirmed } from '../publishing/publisher.ts'
 import { requeueCopyOf, attemptHeadersOf, type Requeue, requeueUnstarted, requeueAfter } from './requeue.ts'
 import { againQueueName, partitionQueueName } from '../topology.ts'
@@ -54,7 +54,7 @@ const requeuedMax = 20_000
 /** True if a crash interrupted the last attempt, or if the retry is not yet due. */
 const staysParked = ({ held, dueAt }: Requeue): boolean => held.raw.fields.redelivered || dueAt > Date.now()
 
-export class SharedLease extends RabbitLease {
+export class SharedLease extends RabbitmqLease {
   /**
    * The prefetch for each priority queue, and the tags of the consumers on those queues. The client chooses the tags,
    * because the broker can have registered a consumer even if its response arrives too late.

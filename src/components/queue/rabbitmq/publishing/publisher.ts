@@ -23,7 +23,7 @@ import { Lifetime } from '../../../../std/async/lifetime.ts'
 import { errorMessage } from '../../../../std/errors/thrown-values.ts'
 import { withCancellation, withTimeout } from '../../../../std/async/timeout.ts'
 import { queueClosed } from '../../contract.ts'
-import type { RabbitConnection } from '../connection.ts'
+import type { RabbitmqConnection } from '../connection.ts'
 import { channelError, brokerReasonOf, replyCode } from '../errors.ts'
 import type { ResolvedOptions } from '../options.ts'
 import { ConfirmWindow } from './confirm-window.ts'
@@ -89,7 +89,7 @@ const reopenMaxMs = 1_000
 const bytesMaxTtlMs = 10 * 60_000
 
 export class Publisher {
-  readonly #connection: RabbitConnection
+  readonly #connection: RabbitmqConnection
   readonly #options: ResolvedOptions
   readonly #window: ConfirmWindow
   readonly #lifetime = new Lifetime(queueClosed)
@@ -107,7 +107,7 @@ export class Publisher {
   #bytesMax = Number.POSITIVE_INFINITY
   #bytesMaxUntil = 0
 
-  constructor(connection: RabbitConnection, options: ResolvedOptions) {
+  constructor(connection: RabbitmqConnection, options: ResolvedOptions) {
     this.#connection = connection
     this.#options = options
     this.#window = new ConfirmWindow(options.confirmWindow)

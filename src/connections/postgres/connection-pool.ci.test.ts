@@ -8,7 +8,7 @@ import { postgresFenced } from '../../components/lock/postgres/fence.ts'
 import { postgresQueue } from '../../components/queue/postgres/engine.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
-import { ConnectionPool } from './pool.ts'
+import { ConnectionPool } from './connection-pool.ts'
 
 const missing = serverMissing('postgres')
 

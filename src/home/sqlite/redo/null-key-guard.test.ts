@@ -11,7 +11,7 @@ import type { Home } from '../../contract.ts'
 import { recordOf } from '../../../../test/support/home/harness.ts'
 import { AppFile } from '../app-file.ts'
 import { copyAsIfKilled, newFolder, openOn, rowsIn, tamper } from '../../../../test/support/home/sqlite/homes.ts'
-import { NullKeyGuard } from './null-keys.ts'
+import { NullKeyGuard } from './null-key-guard.ts'
 
 const names = ['left', 'right'] as const
 const schema = `
