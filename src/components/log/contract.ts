@@ -6,7 +6,7 @@
  *                 position. If the log has no positions, the entries are acknowledged after the commit.
  *   events out    A writer publishes the events of a topic, one page (a batch of events) at a time.
  *
- * A *lane* is the unit in which a log keeps messages in order: a Kafka partition or a RocketMQ queue. A *receipt* is a
+ * A *lane* is a sequence that is kept in order and read separately: a Kafka partition or a RocketMQ queue. A *receipt* is a
  * record that lists the events of a published page.
  *
  * Every engine must guarantee:

@@ -1,7 +1,6 @@
 /**
- * Limits the number of open streams of one kind, such as bulk requests or live queries. Tenants share the slots in the
- * same way as the capacity of a batch (see `owner/admission/load-shedder.ts`). A tenant may use all slots that no other
- * tenant needs, and a tenant with less than its fair share is never refused.
+ * Limits the number of open streams of one kind, such as bulk requests or live queries. A tenant may use all slots
+ * that no other tenant needs, and a tenant with less than its fair share is never refused.
  *
  * If all slots are in use, a new stream evicts the newest stream of the tenant with the most slots. This happens only
  * if that tenant then still has at least as many slots as the tenant of the new stream.

@@ -1,5 +1,5 @@
 /**
- * The admin routes for everything that waits for an operator. `link/attention-contract.ts` defines their documents.
+ * The admin routes for everything that waits for an operator. `std/attention-contract.ts` defines their documents.
  *
  *   GET  /admin/attention?limit=50    one group for each kind, with up to `limit` items; limit=0 only counts
  *   POST /admin/attention             { "kind": "dead-letter", "action": "redrive", "refs": ["…"] }

@@ -230,7 +230,7 @@ export class CommandLog {
       this.#readSerial += entries.length
       const { trouble: problem } = reader
       // Report only a gap immediately, where the log has deleted messages before they were read. A problem that may be
-      // transient is reported after it has lasted for a while (`owner/health/problem-log.ts`).
+      // transient is reported after it has lasted for a while (`operate/doctor/problem-log.ts`).
       if (problem?.code === 'log-gap' && problem !== reportedProblem) this.#publishNotice('error', problem.message, problem)
       reportedProblem = problem
       await this.#messageHandler.take(entries)

@@ -54,7 +54,7 @@ export interface OutageContext {
   readonly stalls: StallObserver
   /**
    * This lock is held from the start of an attempt to apply a batch until the attempt has failed, or the `committed`
-   * callback has resolved. See `Loop.betweenBatches`.
+   * callback has resolved. See `BatchLoop.betweenBatches`.
    */
   readonly batchLock: Semaphore
   readonly hasQueue: boolean

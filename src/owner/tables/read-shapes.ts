@@ -1,5 +1,5 @@
 /**
- * Remembers how each command and query has called `find` and `count` in this process, for `index-advice.ts`. A repeated
+ * Remembers how each command and query has called `find` and `count` in this process, for `operate/costs/index-advice.ts`. A repeated
  * call allocates nothing.
  */
 import type { Selection } from '../../databases/selection-contract.ts'

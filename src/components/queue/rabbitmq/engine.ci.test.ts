@@ -1,6 +1,6 @@
 /**
  * Runs the conformance suite for queue engines, and RabbitMQ-specific tests, against a real broker. The consumer suites
- * are in `consumers.ci.test.ts`.
+ * are in `consumers.long.test.ts`.
  */
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
