@@ -79,7 +79,7 @@ function createHandler(
     onResponseData: (_request: unknown, chunk: Uint8Array) => data(chunk),
     onResponseEnd: end,
     onResponseError: (_request: unknown, error: Error) => fail(error),
-    // The same callbacks under the names that undici uses before version 7, as in Node.js 20 and 22.
+    // The same callbacks under the names that undici uses before version 7.
     onConnect: (abort: (reason?: Error) => void) => start({ abort }),
     onHeaders: (status: number, namesAndValues: readonly unknown[]) => head(status, fieldsOf(namesAndValues)),
     onData: data,

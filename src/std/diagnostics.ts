@@ -230,10 +230,7 @@ type Notice = DiagnosticEvents['headrace:notice']
 
 export type DiagnosticName = keyof DiagnosticEvents
 
-/**
- * Keeps the channels referenced for the life of the process. Node 20 can lose the subscribers of a channel that is
- * garbage-collected and then created again.
- */
+/** Node.js references a channel without subscribers only weakly, and would create it again after each garbage collection. */
 const channels = new Map<DiagnosticName, Channel>()
 
 function channelOf(name: DiagnosticName): Channel {

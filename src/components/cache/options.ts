@@ -225,16 +225,11 @@ export function checkKey(kind: 'key' | 'tag', key: unknown): asserts key is stri
       `The cache ${kind} ${JSON.stringify(key.slice(0, 40))}… is longer than ${keyBytesMax} bytes: use a digest of it.`,
     )
   }
-  if (hasLoneSurrogate(key))
+  if (!key.isWellFormed())
     throw new HeadraceError(
       'cache-key-invalid',
       `The cache ${kind} ${JSON.stringify(key.slice(0, 40))} has an unpaired surrogate, so two keys could become one in UTF-8.`,
     )
-}
-
-/** The negation of `String.prototype.isWellFormed`, which is missing from the type definitions of our compile target. */
-function hasLoneSurrogate(text: string): boolean {
-  return /[\ud800-\udfff]/.test(text) && /(?:[\ud800-\udbff](?![\udc00-\udfff]))|(?:(?<![\ud800-\udbff])[\udc00-\udfff])/.test(text)
 }
 
 const namespacePattern = /^[a-zA-Z0-9](?:[a-zA-Z0-9._-]*[a-zA-Z0-9])?$/

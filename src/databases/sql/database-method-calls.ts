@@ -51,12 +51,8 @@ export function databaseOf(send: RunCall): Database {
     rows.length === 0
       ? Promise.resolve(0)
       : (allowUnawaited(run(bufferedRows.has(rows) ? { ...call, isBuffered: true } : call)) as Promise<number>)
-  // This object is created for every batch, and an object spread with additional fields is slow on Node 20.
-  const { sql, run: runCompiled, selectIn } = readMethodsOf(run, true)
   return {
-    sql,
-    run: runCompiled,
-    selectIn,
+    ...readMethodsOf(run, true),
     insertMany(table: string, rows: readonly Row[], options: InternalInsertOptions = {}, ...extra: unknown[]) {
       checkTableCall('insertMany(table, rows, options)', table, rows, extra)
       checkInsertOptions(options)

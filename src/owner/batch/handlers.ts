@@ -274,9 +274,7 @@ function decideAll(
       const decision = validateDecision(command.entry.command, handlers.decide(state, submission.input, submission))
       acceptedFlags.push(decision.accepted)
       recordDecision(attempt, command, submission, decision)
-      // On Node 20, `{ ...submission, result }` takes five times as long. It also creates a different hidden class for each
-      // object, which slows down `save`.
-      if (decision.accepted) accepted.push(Object.assign({}, submission, { result: decision.result as never }))
+      if (decision.accepted) accepted.push({ ...submission, result: decision.result as never })
     } catch (error) {
       throw new CommandsFailed([{ command, error }])
     }

@@ -3,10 +3,9 @@
  * only part of its work, so its batch must not commit. But the same process also runs schemas, work left over from
  * earlier handlers, and Headrace's own code. A rejection from those sources must not fail a batch.
  *
- * An AsyncLocalStorage reveals where a promise was created, but it slows down every promise in the process on Node 20
- * and 22 (an await takes 0.3 µs instead of 0.1 µs). So handlers run without it until the first unhandled rejection. A
- * batch that is running at that moment may or may not be the cause, and must be retried. The retry and the following
- * batches are *tracked* with the AsyncLocalStorage, and fail only for their own rejections.
+ * An AsyncLocalStorage reveals where a promise was created. Handlers run without it until the first unhandled
+ * rejection. A batch that is running at that moment may or may not be the cause, and must be retried. The retry and the
+ * following batches are *tracked* with the AsyncLocalStorage, and fail only for their own rejections.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { HandlerFailed } from './attempt-state.ts'

@@ -264,7 +264,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
       run.submitted = submittedOf(command, inputForHandler(attempt.inputs, command))
       if (command.entry.followUp !== undefined)
         return handlerOf(command)(Object.assign({ tables, databases: noDatabases, signal }, run.submitted))
-      // The fields are listed explicitly, because an object spread with additional fields is slow on Node 20.
+      // The fields are listed explicitly, because this runs for every command, and an object spread is slower.
       const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
       return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })
     },

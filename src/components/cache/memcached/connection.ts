@@ -3,10 +3,9 @@
  * our prefix to every key.
  *
  * It is built on the package memcache-client, which has compare-and-swap, a timeout on every call, and a parser that
- * works on buffers. The alternatives do not fit:
+ * works on buffers. Two better-known packages do not fit:
  * - memjs has no compare-and-swap, and uses the binary protocol, which Memcached has deprecated.
  * - memcached was last released in 2016.
- * - memcache requires a newer version of Node.js than Headrace does.
  *
  * Invariants: no call waits longer than `timeoutMs`, and every error is a `HeadraceError`.
  */

@@ -47,8 +47,7 @@ export const hexLiteral = (bytes: Uint8Array): string =>
 export const bytesLiteral = (bytes: Uint8Array): string => `_binary ${hexLiteral(bytes)}`
 
 export function checkText(text: string, where: string): string {
-  if (!(text as string & { isWellFormed(): boolean }).isWellFormed())
-    throw invalidValueError(`The string for '${where}' has half a surrogate pair, which MySQL cannot store.`)
+  if (!text.isWellFormed()) throw invalidValueError(`The string for '${where}' has half a surrogate pair, which MySQL cannot store.`)
   return text
 }
 
