@@ -23,8 +23,13 @@ export interface ClientOptions {
    */
   readonly urls: string | readonly string[]
   /**
-   * Headers to send with every call, such as `authorization`, or a function that returns them. The function is called
-   * before each call, and its run time counts toward that call's timeout.
+   * Headers to send with every call, such as `authorization`, or a function that returns them.
+   *
+   * ```ts
+   * headers: async () => ({ authorization: `Bearer ${await getAccessToken()}` }),
+   * ```
+   *
+   * The function is called before each call, and its run time counts toward that call's timeout.
    */
   readonly headers?: HeadersOption | undefined
   /** The timeout for a call including all its retries, in milliseconds. Default: 30,000. */

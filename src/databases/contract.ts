@@ -82,8 +82,13 @@ type Returned<R, Rows> = unknown extends R ? R : Rows
 /** The read-only database methods, which queries can use. */
 export interface ReadDatabase {
   /**
-   * Runs one SQL statement and returns its rows. Values are bound as parameters, and are never inserted into the SQL
-   * text.
+   * Runs one SQL statement and returns its rows.
+   *
+   * ```ts
+   * const [item] = await databases.shop.sql<{ units: number }>`select units from stock where sku = ${input.sku}`
+   * ```
+   *
+   * Values are bound as parameters, and are never inserted into the SQL text.
    *
    * Do not specify the type parameter `Values`. It exists so that an implementation that does not support arrays still
    * compiles.
@@ -93,12 +98,23 @@ export interface ReadDatabase {
     text: TemplateStringsArray,
     ...values: NoInfer<Values>
   ): Promise<R[]>
-  /** Runs a statement from a query builder, and returns its rows. */
+  /**
+   * Runs a statement from a query builder, and returns its rows.
+   *
+   * ```ts
+   * const rows = await databases.shop.run({ sql: 'select units from stock where sku = ?', params: ['tea'] })
+   * ```
+   */
   run<R extends RowOf<R> = Row>(query: CompiledQuery): Promise<R[]>
   /**
-   * Returns the rows whose `column` has one of `values`, in no particular order. Duplicate values count once. For a
-   * composite key, each value is an array:
-   *   selectIn('member', ['room', 'user'], [['a', 1], ['a', 2]])
+   * Returns the rows whose `column` has one of `values`, in no particular order.
+   *
+   * ```ts
+   * const items = await databases.shop.selectIn<{ sku: string; units: number }>('stock', 'sku', ['tea', 'cup'])
+   * const members = await databases.shop.selectIn('member', ['room', 'user'], [['a', 1], ['a', 2]])
+   * ```
+   *
+   * Duplicate values count once. For a composite key, each value is an array.
    */
   selectIn<R extends RowOf<R> = Row>(
     table: string,
@@ -110,31 +126,69 @@ export interface ReadDatabase {
 
 /** Reads and writes a database inside the transaction of a batch. By default, the write methods return the number of changed rows. */
 export interface Database extends ReadDatabase {
-  /** Inserts rows, and returns the `returning` columns of each row, such as an id that the database generated. */
+  /**
+   * Inserts rows, and returns the `returning` columns of each row, such as an id that the database generated.
+   *
+   * ```ts
+   * const rows = [{ buyer: 'ann', cents: 500 }]
+   * const [invoice] = await databases.shop.insertMany<{ id: number }>('invoice', rows, { returning: ['id'] })
+   * ```
+   */
   insertMany<R extends RowOf<R> = Row>(
     table: string,
     rows: readonly Row[],
     options: ReturningOptions<R> & { readonly onConflict?: 'fail' | undefined },
   ): Promise<Returned<R, R[]>>
   /**
-   * Inserts rows, and returns the `returning` columns of each row. Returns null for a row that was skipped because of
-   * `onConflict: 'ignore'`.
+   * Inserts rows, and returns the `returning` columns of each row.
+   *
+   * ```ts
+   * const rows = [{ sku: 'tea', units: 100 }]
+   * const [added] = await databases.shop.insertMany('stock', rows, { onConflict: 'ignore', returning: ['sku'] })
+   * ```
+   *
+   * Returns null for a row that was skipped because of `onConflict: 'ignore'`.
    */
   insertMany<R extends RowOf<R> = Row>(
     table: string,
     rows: readonly Row[],
     options: ReturningOptions<R> & InsertOptions,
   ): Promise<Returned<R, (R | null)[]>>
-  /** Inserts rows, and returns the number of inserted rows. All rows must have the same columns. */
+  /**
+   * Inserts rows, and returns the number of inserted rows.
+   *
+   * ```ts
+   * await databases.shop.insertMany('stock', [{ sku: 'tea', units: 100 }, { sku: 'cup', units: 20 }])
+   * ```
+   *
+   * All rows must have the same columns.
+   */
   insertMany<_R extends RowOf<_R> = Row>(table: string, rows: readonly Row[], options?: InsertOptions): Promise<number>
-  /** Finds each row by its `key` columns, and sets its other columns to the given values. */
+  /**
+   * Finds each row by its `key` columns, and sets its other columns to the given values.
+   *
+   * ```ts
+   * await databases.shop.updateMany('orders', 'id', [{ id: 'a', state: 'paid' }, { id: 'b', state: 'unpaid' }])
+   * ```
+   */
   updateMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
   /**
-   * Finds each row by its `key` columns, and adds the given values to its other columns. For example,
-   * `{ sku: 'a', left: -3 }` subtracts 3 from `left`.
+   * Finds each row by its `key` columns, and adds the given values to its other columns.
+   *
+   * ```ts
+   * // Subtracts 3 from the units of tea.
+   * await databases.shop.addMany('stock', 'sku', [{ sku: 'tea', units: -3 }])
+   * ```
    */
   addMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
-  /** Upserts rows, and returns the `returning` columns of each inserted or updated row. */
+  /**
+   * Upserts rows, and returns the `returning` columns of each inserted or updated row.
+   *
+   * ```ts
+   * const rows = [{ sku: 'tea', units: 10 }]
+   * const [item] = await databases.shop.upsertMany('stock', 'sku', rows, { add: ['units'], returning: ['units'] })
+   * ```
+   */
   upsertMany<R extends RowOf<R> = Row>(
     table: string,
     key: string | readonly string[],
@@ -142,8 +196,13 @@ export interface Database extends ReadDatabase {
     options: ReturningOptions<R> & UpsertOptions,
   ): Promise<Returned<R, R[]>>
   /**
-   * Inserts each row, or updates the other columns if a row with the same `key` exists. `key` must be a unique key,
-   * which may be a partial index. An existing row keeps its primary key.
+   * Inserts each row, or updates the other columns if a row with the same `key` exists.
+   *
+   * ```ts
+   * await databases.shop.upsertMany('stock', 'sku', [{ sku: 'tea', units: 100 }])
+   * ```
+   *
+   * `key` must be a unique key, which may be a partial index. An existing row keeps its primary key.
    */
   upsertMany<_R extends RowOf<_R> = Row>(
     table: string,
@@ -151,7 +210,15 @@ export interface Database extends ReadDatabase {
     rows: readonly Row[],
     options?: UpsertOptions,
   ): Promise<number>
-  /** Deletes the rows whose `column` has one of `values`. For a composite key, each value is an array, as in `selectIn`. */
+  /**
+   * Deletes the rows whose `column` has one of `values`.
+   *
+   * ```ts
+   * const deleted = await databases.shop.deleteIn('stock', 'sku', ['tea', 'cup'])
+   * ```
+   *
+   * For a composite key, each value is an array, as in `selectIn`.
+   */
   deleteIn(
     table: string,
     column: string | readonly string[],

@@ -8,8 +8,9 @@ import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import type { FastifyInstance, FastifyRequest } from 'fastify'
 import { accept, command, type Decision, defineApp, query, reject, table } from 'headrace'
 import type * as headrace from 'headrace'
-import type { Cache } from 'headrace/cache'
-import type { Client } from 'headrace/client'
+import type { Cache, Serializer } from 'headrace/cache'
+import type { Client, ClientOptions } from 'headrace/client'
+import type { KafkaLogOptions } from 'headrace/kafka'
 import type { Lease, Locks } from 'headrace/lock'
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'
@@ -24,6 +25,7 @@ import type { Pool, PoolClient } from 'pg'
 import { z } from 'zod'
 
 export { default as assert } from 'node:assert/strict'
+export { default as v8 } from 'node:v8'
 export { trace } from '@opentelemetry/api'
 export { eq } from 'drizzle-orm'
 export { default as Fastify } from 'fastify'
@@ -56,6 +58,7 @@ export declare const testApp: TestApp
 
 // The arguments of the handler that an example is part of.
 export declare const tables: headrace.TableWriters<{ stock: typeof stock; orders: typeof orders; invoices: typeof invoices }>
+export declare const databases: { shop: headrace.Database }
 export declare const input: Purchase
 export declare const id: string
 export declare const buyer: string
@@ -88,6 +91,10 @@ export declare const mysqlPool: MysqlPool
 export declare const connection: PoolConnection
 export declare const sqliteFile: DatabaseSync
 export declare const tracerProvider: TracerProvider
+export declare const schemaRegistry: {
+  decode(body: Buffer): Promise<unknown>
+  encode(subject: string, message: unknown): Promise<Buffer>
+}
 /** Stands in for a generated client. */
 export declare class PrismaClient {
   constructor(options: { adapter: PrismaAdapter })
@@ -103,6 +110,7 @@ type Participant = transaction.ThreePhaseParticipant<{ sku: string; buyer: strin
 
 export declare const paymentsUrl: string
 export declare function findUser(authorization: string | undefined): Promise<{ id: string; isBlocked: boolean } | null>
+export declare function getAccessToken(): Promise<string>
 export declare function isOverLimit(ip: string): boolean
 export declare function readPrice(sku: string): Promise<number>
 export declare function readProduct(sku: string, options?: Call): Promise<Product>
@@ -138,4 +146,12 @@ export interface Handlers {
   tcc: transaction.TccParticipant<Purchase, void>
   threePhase: Participant
   receiver: transaction.ReceiveOptions
+  httpStep: transaction.HttpStepOptions<Purchase, unknown, unknown>
+  httpFinalStep: transaction.HttpFinalStepOptions<Purchase, unknown, unknown>
+  httpParticipant: transaction.HttpParticipantOptions<Purchase, unknown>
+  coordinator: transaction.CoordinatorOptions
+  client: ClientOptions
+  serializer: Serializer
+  kafka: KafkaLogOptions
+  kafkaOauth: NonNullable<KafkaLogOptions['oauth']>
 }

@@ -49,6 +49,20 @@ const frames: Readonly<Record<string, string>> = {
   'ThreePhaseParticipant.doCommit': memberOf('threePhase'),
   'ThreePhaseParticipant.abort': memberOf('threePhase'),
   'ReceiveOptions.handlers': memberOf('receiver'),
+  'ReceiveOptions.transaction': memberOf('receiver'),
+  'HttpStepOptions.do': memberOf('httpStep'),
+  'HttpStepOptions.undo': memberOf('httpStep'),
+  'HttpFinalStepOptions.do': memberOf('httpFinalStep'),
+  'HttpParticipantOptions.try': memberOf('httpParticipant'),
+  'HttpParticipantOptions.confirm': memberOf('httpParticipant'),
+  'HttpParticipantOptions.cancel': memberOf('httpParticipant'),
+  'CoordinatorOptions.isRetired': memberOf('coordinator'),
+  'ClientOptions.headers': memberOf('client'),
+  'Serializer.write': memberOf('serializer'),
+  'Serializer.read': memberOf('serializer'),
+  'KafkaLogOptions.decode': memberOf('kafka'),
+  'KafkaLogOptions.encode': memberOf('kafka'),
+  'KafkaOauth.token': memberOf('kafkaOauth'),
 }
 
 /** The main methods, and those that take a handler as an argument. */
@@ -59,11 +73,19 @@ const methods = Object.entries({
   TableReader: ['get', 'find', 'count'],
   TableAppender: ['insert'],
   TableWriter: ['nextId', 'update', 'add', 'upsert', 'delete'],
+  ReadDatabase: ['sql', 'run', 'selectIn'],
+  Database: ['insertMany', 'updateMany', 'addMany', 'upsertMany', 'deleteIn'],
   TestApp: ['database', 'advance', 'replacePerform'],
   Locks: ['acquire', 'tryAcquire', 'using', 'semaphore'],
   Producer: ['publish'],
   Consumer: ['run', 'runBatch'],
   Inbox: ['once', 'onceBatch'],
+  Cache: ['namespace'],
+  Namespace: ['get', 'getSync', 'getMany', 'set', 'invalidate', 'invalidateTag', 'warm'],
+  Coordinator: ['transaction'],
+  Transaction: ['savepoint'],
+  Orchestrator: ['start', 'wait'],
+  SagaSteps: ['step', 'group'],
 }).flatMap(([type, names]) => names.map((name) => `${type}.${name}`))
 
 // The types in `dist/types` are the ones that an editor shows. Other packages are skipped, because reading them is slow.

@@ -77,6 +77,10 @@ export class Namespace {
   /**
    * Returns the value of a key from the nearest tier that has it, or calls `load` if no tier has it.
    *
+   * ```ts
+   * const product = await cache.get('product:tea', ({ signal }) => readProduct('tea', { signal }), { ttlMs: 60_000 })
+   * ```
+   *
    * Concurrent gets of a key share one load, across all processes that share a store. All callers also share the value,
    * so the value is frozen. Parts that cannot be frozen (a Date, a Map, a Set, binary data) are copied for each caller.
    *
@@ -103,6 +107,11 @@ export class Namespace {
 
   /**
    * Returns the value of a key if the in-process tier (L1) has a fresh value at or above the key's version floor.
+   *
+   * ```ts
+   * const cents = cache.getSync<number>('price:tea') ?? (await cache.get('price:tea', () => readPrice('tea')))
+   * ```
+   *
    * Otherwise returns undefined. Never waits and never loads.
    */
   getSync<T>(key: string): T | undefined {
@@ -116,8 +125,17 @@ export class Namespace {
   }
 
   /**
-   * Returns the values of several keys. The keys that no tier has are loaded with a single call to `load`. Keys that do
-   * not exist are omitted from the result.
+   * Returns the values of several keys.
+   *
+   * ```ts
+   * const products = await cache.getMany(['tea', 'cup'], async (skus) => {
+   *   const rows = await readProducts(skus)
+   *   return new Map(rows.map((row) => [row.sku, row]))
+   * })
+   * ```
+   *
+   * The keys that no tier has are loaded with a single call to `load`. Keys that do not exist are omitted from the
+   * result.
    */
   async getMany<T>(keys: readonly string[], load: LoadMany<T>, options?: GetOptions): Promise<Map<string, T>> {
     if (options !== undefined) checkNames('getMany()', options, getNames)
@@ -149,6 +167,11 @@ export class Namespace {
 
   /**
    * Stores a value in all tiers, and resolves when no node serves an older value.
+   *
+   * ```ts
+   * const product = await readProduct('tea')
+   * await cache.set('product:tea', product, { version: product.version })
+   * ```
    *
    * With a version, it raises the key's version floor to that version, and a value below the floor is not stored.
    * Without a version, it prevents in-flight loads from storing their results, and the last `set` wins.
@@ -192,9 +215,16 @@ export class Namespace {
   }
 
   /**
-   * Invalidates a key. With a version, it raises the key's version floor to that version, so that no older value is
-   * served or stored again, whichever process loaded it. Without a version, it drops the value and prevents in-flight
-   * loads from storing their results. The key is not a pattern: use a tag to invalidate many keys.
+   * Invalidates a key.
+   *
+   * ```ts
+   * await cache.invalidate('price:tea')
+   * await cache.invalidate('product:tea', 8) // version 7 is never served again
+   * ```
+   *
+   * With a version, it raises the key's version floor to that version, so that no older value is served or stored again,
+   * whichever process loaded it. Without a version, it drops the value and prevents in-flight loads from storing their
+   * results. The key is not a pattern: use a tag to invalidate many keys.
    *
    * The invalidation takes effect in this process before the call returns. The promise resolves when it has taken
    * effect on all nodes.
@@ -206,7 +236,14 @@ export class Namespace {
     return this.change([{ kind: 'key', name: key, version: version ?? null }])
   }
 
-  /** Like `invalidate`, but invalidates all keys that have the tag. */
+  /**
+   * Like `invalidate`, but invalidates all keys that have the tag.
+   *
+   * ```ts
+   * // The load returned cached(row, { tags: ['brand:acme'] }).
+   * await cache.invalidateTag('brand:acme')
+   * ```
+   */
   invalidateTag(tag: string, version?: number): Promise<void> {
     return this.change([{ kind: 'tag', name: tag, version: version ?? null }])
   }
@@ -244,7 +281,15 @@ export class Namespace {
     return this.#local.floors.get(key)
   }
 
-  /** Loads keys into the cache before they are requested. See `warm-up.ts`. */
+  /**
+   * Loads keys into the cache before they are requested.
+   *
+   * ```ts
+   * await cache.warm(['tea', 'cup'], ({ key }) => readProduct(key), { perSecondMax: 100 })
+   * ```
+   *
+   * See `warm-up.ts`.
+   */
   warm<T>(keys: Iterable<string> | AsyncIterable<string>, load: Load<T>, options: WarmOptions = {}): Promise<WarmReport> {
     return warm((key, signal) => this.get(key, load, { signal }), keys, options, this.#core)
   }

@@ -26,9 +26,16 @@ export interface CoordinatorOptions extends DeploymentOptions, Optional<Coordina
   /** If true, recovery runs continuously in the background. If false, call `recover()` yourself. Default: true. */
   readonly recovery?: boolean | undefined
   /**
-   * Returns true if the coordinator that created a gid is retired: it can never commit again, because all databases
-   * have seen a higher epoch. Recovery then deletes the abort decisions that it recorded for that coordinator. By
-   * default, no coordinator counts as retired, and these decisions are retained.
+   * Returns true if the coordinator that created a gid is retired: it can never commit again, because all databases have
+   * seen a higher epoch.
+   *
+   * ```ts
+   * // Every database has seen epoch 7.
+   * isRetired: ({ epoch }) => epoch !== null && epoch < 7,
+   * ```
+   *
+   * Recovery then deletes the abort decisions that it recorded for that coordinator. By default, no coordinator counts as
+   * retired, and these decisions are retained.
    */
   readonly isRetired?: ((coordinator: GidParts) => boolean) | undefined
   /** The clock for timeouts and delays. Default: the monotonic clock of the process. */
@@ -89,8 +96,16 @@ export interface Transaction<Given extends DatabasesGiven = readonly string[]> {
   /** Returns the database driver's native client, inside this transaction's branch. Calling this counts as a write to that database. */
   client(name: string): Promise<unknown>
   /**
-   * Runs `run` in a savepoint. If `run` throws, its changes are rolled back in all databases, and the transaction
-   * continues.
+   * Runs `run` in a savepoint.
+   *
+   * ```ts
+   * await coordinator.transaction({ databases: { wallet } }, async (tx) => {
+   *   const addBonus = () => tx.databases.wallet.insertMany('bonus', [{ name: 'ann' }])
+   *   await tx.savepoint(addBonus).catch((error) => console.warn('No bonus', error))
+   * })
+   * ```
+   *
+   * If `run` throws, its changes are rolled back in all databases, and the transaction continues.
    *
    * If a statement was sent outside the async context of `run` in the meantime, the rollback aborts the whole
    * transaction with `transaction-nested`. So await a savepoint before you send other statements. Savepoints cannot be
@@ -106,8 +121,16 @@ export interface Coordinator extends AsyncDisposable {
   /** @deprecated Use `deployment`. */
   readonly site: Site
   /**
-   * Runs `run` in one global transaction, commits it in all databases, and returns the result of `run`. If `run`
-   * throws, everything is rolled back, and the error is rethrown unchanged.
+   * Runs `run` in one global transaction, commits it in all databases, and returns the result of `run`.
+   *
+   * ```ts
+   * await coordinator.transaction({ databases: { warehouse, wallet } }, async ({ databases }) => {
+   *   await databases.warehouse.addMany('stock', 'sku', [{ sku: 'tea', units: -1 }])
+   *   await databases.wallet.addMany('account', 'name', [{ name: 'ann', cents: -500 }])
+   * })
+   * ```
+   *
+   * If `run` throws, everything is rolled back, and the error is rethrown unchanged.
    *
    * After a transient failure, such as a deadlock or a lost connection, the whole transaction is retried. So `run` must
    * have no side effects outside the transaction.

@@ -115,9 +115,25 @@ export interface Serializer {
    * visible ASCII characters.
    */
   readonly id: string
-  /** Serializes a value. Throws if the value cannot be serialized. */
+  /**
+   * Serializes a value.
+   *
+   * ```ts
+   * write: (value) => v8.serialize(value),
+   * ```
+   *
+   * Throws if the value cannot be serialized.
+   */
   write(value: unknown): Uint8Array
-  /** Deserializes a value. Throws if the bytes are not in this serializer's format. */
+  /**
+   * Deserializes a value.
+   *
+   * ```ts
+   * read: (bytes) => v8.deserialize(bytes),
+   * ```
+   *
+   * Throws if the bytes are not in this serializer's format.
+   */
   read(bytes: Uint8Array): unknown
 }
 

@@ -36,13 +36,23 @@ export interface KafkaLogOptions {
   /** Logs in with SASL OAUTHBEARER instead of a password. */
   readonly oauth?: KafkaOauth | undefined
   /**
-   * Converts the body of a message to the input of its command, which must be a JSON value. If it throws, the partition
-   * waits and the call is retried. If it returns undefined, the message becomes a dead event.
+   * Converts the body of a message to the input of its command, which must be a JSON value.
+   *
+   * ```ts
+   * decode: (body) => schemaRegistry.decode(body),
+   * ```
+   *
+   * If it throws, the partition waits and the call is retried. If it returns undefined, the message becomes a dead event.
    */
   readonly decode?: Decode | undefined
   /**
-   * Converts an event to the body of its message. If it throws, the topic waits and the call is retried. If it returns
-   * undefined, the event becomes a dead event.
+   * Converts an event to the body of its message.
+   *
+   * ```ts
+   * encode: (message, { topic }) => schemaRegistry.encode(topic, message),
+   * ```
+   *
+   * If it throws, the topic waits and the call is retried. If it returns undefined, the event becomes a dead event.
    */
   readonly encode?: Encode | undefined
   /** The longest wait for one response from a broker, in milliseconds. Default: 10,000. */

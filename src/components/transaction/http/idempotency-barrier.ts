@@ -261,7 +261,13 @@ export type CallHandlers = Readonly<Optional<Record<CallOperation, (database: Da
 export interface ReceiveOptions {
   /** The request headers, in the form that Node.js and Fastify provide. */
   readonly headers: Readonly<Record<string, string | readonly string[] | undefined>>
-  /** Must run `use` in one database transaction, and roll that transaction back if `use` throws. */
+  /**
+   * Must run `use` in one database transaction, and roll that transaction back if `use` throws.
+   *
+   * ```ts
+   * transaction: (use) => coordinator.transaction({ databases: { wallet } }, (tx) => use(tx.databases.wallet)),
+   * ```
+   */
   transaction<T>(use: (database: Database) => Promise<T>): Promise<T>
   /**
    * The handler for each operation.

@@ -20,7 +20,21 @@ import { reasonInJson, withReason } from './service-reason.ts'
 type RequestBuilder<Context> = (context: Context) => HttpRequest
 
 export interface HttpStepOptions<Input, Results, Result> extends Optional<CallLimits> {
+  /**
+   * Returns the request that performs the step.
+   *
+   * ```ts
+   * do: ({ input }) => ({ url: `${paymentsUrl}/charge`, body: input }),
+   * ```
+   */
   readonly do: RequestBuilder<StepContext<Input, Results>>
+  /**
+   * Returns the request that undoes the step.
+   *
+   * ```ts
+   * undo: ({ input }) => ({ url: `${paymentsUrl}/refund`, body: input }),
+   * ```
+   */
   readonly undo: RequestBuilder<UndoContext<Input, Results, Result>>
   readonly undoLimits?: Optional<CallLimits> | undefined
   readonly final?: false | undefined
@@ -30,6 +44,13 @@ export interface HttpStepOptions<Input, Results, Result> extends Optional<CallLi
 
 export interface HttpFinalStepOptions<Input, Results, Result> extends Optional<CallLimits> {
   readonly final: true
+  /**
+   * Returns the request that performs the step.
+   *
+   * ```ts
+   * do: ({ input }) => ({ url: `${paymentsUrl}/receipt`, body: input }),
+   * ```
+   */
   readonly do: RequestBuilder<StepContext<Input, Results>>
   readonly result?: StandardSchemaV1<unknown, Result> | undefined
 }
@@ -72,8 +93,29 @@ export function httpStep<Input, Results, Result>(
 }
 
 export interface HttpParticipantOptions<Input, Result> {
+  /**
+   * Returns the request that makes the reservation.
+   *
+   * ```ts
+   * try: ({ input }) => ({ url: `${paymentsUrl}/hold`, body: input }),
+   * ```
+   */
   readonly try: RequestBuilder<TccTryContext<Input>>
+  /**
+   * Returns the request that confirms the reservation.
+   *
+   * ```ts
+   * confirm: ({ input }) => ({ url: `${paymentsUrl}/capture`, body: input }),
+   * ```
+   */
   readonly confirm: RequestBuilder<TccFinishContext<Input, Result>>
+  /**
+   * Returns the request that releases the reservation.
+   *
+   * ```ts
+   * cancel: ({ input }) => ({ url: `${paymentsUrl}/release`, body: input }),
+   * ```
+   */
   readonly cancel: RequestBuilder<TccFinishContext<Input, Result | undefined>>
   readonly tryLimits?: Optional<CallLimits> | undefined
   readonly finishLimits?: Optional<CallLimits> | undefined

@@ -69,12 +69,28 @@ export interface StartedRun<Results> {
 
 export interface Orchestrator extends AsyncDisposable {
   /**
-   * Starts a run, and resolves when the run is stored durably. The call is idempotent: the same id with the same input
-   * returns the existing run. The same id with a different input throws 'id-reused'. Also throws 'input-invalid',
-   * 'saga-id-invalid', 'overloaded', 'stopping', and any error from the log.
+   * Starts a run, and resolves when the run is stored durably.
+   *
+   * ```ts
+   * const run = await orchestrator.start(checkout, 'order-1', { sku: 'tea', buyer: 'ann' })
+   * const end = await run.wait()
+   * if (end.status !== 'completed') console.warn(end.error.message)
+   * ```
+   *
+   * The call is idempotent: the same id with the same input returns the existing run. The same id with a different input
+   * throws 'id-reused'. Also throws 'input-invalid', 'saga-id-invalid', 'overloaded', 'stopping', and any error from the
+   * log.
    */
   start<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, input: unknown): Promise<StartedRun<Results>>
-  /** Waits until a run ends, even if another process executes it. Throws 'saga-unknown' if the run does not exist. */
+  /**
+   * Waits until a run ends, even if another process executes it.
+   *
+   * ```ts
+   * const { status } = await orchestrator.wait(checkout, 'order-1', { signal: AbortSignal.timeout(5_000) })
+   * ```
+   *
+   * Throws 'saga-unknown' if the run does not exist.
+   */
   wait<Input, Results>(definition: RunDefinition<string, Input, Results>, id: string, options?: WaitOptions): Promise<RunEnd<Results>>
   /** Returns the run with this id, or null if there is no such run. */
   get(id: string): Promise<RunView | null>

@@ -84,6 +84,15 @@ export interface FinalStep<Input, Results, Result> extends StepBase<Input, Resul
 
 /** Builds the ordered list of a saga's steps. Each call returns a new builder. */
 export interface SagaSteps<Input, Results> {
+  /**
+   * Adds a step that runs after the earlier steps, and sees their results.
+   *
+   * ```ts
+   * return saga
+   *   .step('stock', { do: reserveStock, undo: releaseStock })
+   *   .step('payment', { do: chargeCard, undo: refundCard })
+   * ```
+   */
   step<const Name extends string, Result>(name: Name, step: Step<Input, Results, Result>): SagaSteps<Input, With<Results, Name, Result>>
   step<const Name extends string, Result>(
     name: Name,
