@@ -6,8 +6,11 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Row } from '../contract.ts'
 
-/** This result column lists the 1-based positions of a row's input rows, separated by commas. */
-export const positionsColumn = 'headrace_places'
+/**
+ * This result column lists the 1-based positions of a row's input rows, separated by commas. Its name needs no quotes,
+ * and is not that of any ordinary column.
+ */
+export const positionsColumn = 'headrace_places_7c1e9b'
 
 /** An entry is null if the engine returned no row for that input row. */
 export function inInputOrder(returnedRows: readonly Row[], count: number, table: string): (Row | null)[] {

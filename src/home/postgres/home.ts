@@ -77,7 +77,6 @@ import { type RunQuery, outcomesOf, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './id-fingerprint-loader.ts'
 import { type SealedHome, SealedOutcomes } from './sealed-outcomes.ts'
 import * as sql from './statements.ts'
-import { outcomeCountOf } from './table-rotation.ts'
 import { UnfinishedBatches } from './unfinished-batches.ts'
 
 /** How often the owner looks for a completed segment whose fingerprints it can save (see outcomes.ts). */
@@ -383,7 +382,7 @@ export class PostgresHome implements DecidingHome {
   async counts(): Promise<HomeCounts> {
     this.#writer.throwIfFailed()
     const { lastEvent: _, ...cached } = this.#writer.counts
-    const counts = { ...noCounts, ...cached, outcomes: outcomeCountOf(this.#writer.row.rotation) }
+    const counts = { ...noCounts, ...cached, outcomes: this.#expiry.outcomeCount }
     if (counts.waiting === 0) return counts
     const [first] = await this.#lookup(sql.oldestCommand())
     return { ...counts, oldestAcceptedAt: sql.entriesIn(first)[0]?.acceptedAt ?? null }

@@ -49,17 +49,21 @@ export class OutcomeExpiry {
   readonly #oneAtATime = new Semaphore(1)
   /** The expired table that is being copied from, and the position of the last dead letter that was checked. */
   #cursor = { table: -1, position: 0 }
-  /** The outcomes that are being copied to the current table, or have been. Both tables count them until one is spent. */
+  /** The outcomes that this owner has copied to the current table. Both tables count them until the expired one is spent. */
   #copied = 0
+  /** The copies in the commit that follows the batch `after`. */
+  #copying: { readonly after: number; readonly count: number } | null = null
   #blocked: { readonly table: number; readonly since: number; readonly attemptedAt: number } | null = null
 
   constructor(dependencies: ExpiryDependencies) {
     this.#dependencies = dependencies
   }
 
-  /** The number of stored outcomes, without copies. While a commit of expiry is under way, it may be too low, but never too high. */
+  /** The number of stored outcomes, without this owner's copies. */
   get outcomeCount(): number {
-    return Math.max(0, outcomeCountOf(this.#dependencies.writer.row.rotation) - this.#copied)
+    const { rotation, batch } = this.#dependencies.writer.row
+    const justCopied = this.#copying !== null && batch > this.#copying.after ? this.#copying.count : 0
+    return outcomeCountOf(rotation) - (rotation.spent.includes(this.#cursor.table) ? 0 : this.#copied + justCopied)
   }
 
   get blocked(): BlockedCleanup | null {
@@ -117,19 +121,20 @@ export class OutcomeExpiry {
       if (rows.length === 0) return
       const deadLetters = rows.map(({ id, position }) => ({ id: JSON.parse(String(id)) as string, position: Number(position) }))
       const found = await this.#outcomesIn(table, deadLetters)
-      const copiedBefore = this.#copied
       if (found.length > 0)
         await write(async (changes) => {
           // Look up the outcomes again under the write lock, because a redrive may have deleted some of them in the meantime.
           const remaining = await this.#outcomesIn(table, found)
           const { parts, rotation } = outcomes.insert(writer.row.rotation, remaining, writer.openMs)
           changes.add(...parts)
-          this.#copied = copiedBefore + remaining.length
+          this.#copying = { after: writer.row.batch, count: remaining.length }
           return rotation
         }).catch((error: unknown) => {
-          this.#copied = copiedBefore
+          this.#copying = null
           throw error
         })
+      this.#copied += this.#copying?.count ?? 0
+      this.#copying = null
       this.#cursor.position = deadLetters.at(-1)?.position as number
     }
   }

@@ -127,9 +127,10 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
         dead: [deadLetterOf(entryOf(1), false), deadLetterOf(odd, false)],
         outcomes: [outcomeOf(entryOf(1), 'failed'), outcomeOf(odd, 'failed'), outcomeOf(entryOf(3), 'failed')],
       })
-      let [isPruning, countMax] = [true, 0]
+      let isPruning = true
+      const counts = new Set<number>()
       const sample = (): void => {
-        countMax = Math.max(countMax, home.liveCounts.outcomes)
+        counts.add(home.liveCounts.outcomes)
         if (isPruning) setImmediate(sample)
       }
       sample()
@@ -138,7 +139,7 @@ export function outcomeConformance({ describe }: Pick<TestRunner, 'describe'>, e
       } finally {
         isPruning = false
       }
-      assert.equal(countMax, 3, 'A copied outcome must not count twice against outcomesMax.')
+      assert.deepEqual(counts.add(2), new Set([3, 2]), 'A copied outcome counts once against outcomesMax.')
       assert.equal((await home.counts()).outcomes, 2)
       await home.drop(1)
       assert.deepEqual(await prune(), ['a"b\\c'])

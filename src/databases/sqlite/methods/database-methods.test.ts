@@ -494,8 +494,11 @@ it.for([0.1 + 0.2 - 0.3, -0.9999999999999999])('stores the near-integer %s as a 
   expect(await db.deleteIn('loose', 'v', [v])).toBe(3)
 })
 
-it('reads a column named headrace_key by a composite key', async () => {
+it("returns columns whose names begin like Headrace's aliases", async () => {
   file.exec("create table odd (a, b, headrace_key, last, primary key (a, b)); insert into odd values (1, 2, 'mine', 4)")
 
   expect(await db.selectIn('odd', ['a', 'b'], [[1, 2]])).toEqual([{ a: 1, b: 2, headrace_key: 'mine', last: 4 }])
+  file.exec('create table odder (headrace_places)')
+  const rows = [{ headrace_places: 'mine' }]
+  expect(await db.insertMany('odder', rows, { returning: ['headrace_places'] })).toEqual(rows)
 })
