@@ -1,89 +1,85 @@
 /**
- * Measures follow-ups under `headrace start`, while a round trip to PostgreSQL takes a millisecond. Run with
- * `npm run bench -- flows`. It needs Linux, PostgreSQL, wrk and a C compiler, and it installs DBOS into .cache.
- * bench/README.md describes the method.
+ * Measures follow-ups: a flood of timers, and a checkout against DBOS.
  *
- * Environment variables restrict a run, for example to profile it:
+ * In the flood, 40,000 named timers are due in the same millisecond, and each places one order for one of 10,000 products.
+ * Their rate counts from the due time until the last timer has committed. Meanwhile, 256 callers send the same command to
+ * the same app. The *usual* rate and wait are those of these callers without a flood.
  *
- *     BENCH_GROUP=flood             runs only this group: no-sends, flood or checkout
- *     BENCH_CONTENDER=headrace-64   runs only this contender, and leaves out the ratios
- *     BENCH_SECONDS=20              sets how long each contender is measured in each round. A flood lasts until it is applied.
+ * checkout/buyers.ts describes the checkout. Its first run installs DBOS into .cache.
  */
-import { headraceOnPostgres } from './distance/contenders.ts'
-import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
-import { checkoutOnDbos, checkoutOnHeadrace } from './flows/checkout.ts'
-import { dbosVersion } from './flows/dbos-install.ts'
-import { floodSize, lightCallers, saturatingCallers, withFlood, withoutFlood } from './flows/flood.ts'
-import { plainShop, shopWithTimers, storedTimers } from './flows/shop.ts'
-import { bench, comparison, format } from './harness.ts'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { checkoutOnDbos, checkoutOnHeadrace } from './checkout/buyers.ts'
+import { type Caller, openCallers } from './driver/caller.ts'
+import { resend } from './driver/crowds.ts'
+import { type Bench, type Contender, type Context, group } from './harness.ts'
+import { postgresAt, storeInPostgres, untilEmpty, verified } from './servers/databases.ts'
+import { startNode, type Target } from './servers/processes.ts'
+import { orderOf, productsMax, shop } from './shop/workload.ts'
 
-const seconds = secondsPerTurn(2)
-const checkoutSeconds = secondsPerTurn(3)
-const concurrencies = [64, 256] as const
+const load = { callers: 256, products: productsMax }
+const timersPerCommand = 2_000
+const warmUpMs = 1_000
+/** The due time is chosen before the timers are stored. It allows this multiple of the time that storing took in the last turn. */
+const storingMargin = 1.5
 
-const route = '/commands/order.tables'
-const plain = headraceOnPostgres(plainShop)
+/** The newest timer is applied last, so this query reads only one index entry until the flood ends. */
+const newestTimerSql = 'select number from headrace.headrace_follow_up order by number desc limit 1'
 
-const noSends = comparison({
-  unit: 'orders/s',
-  contenders: {
-    'timers-64': shopWithTimers(route, 64, seconds),
-    'plain-64': plain(route, 64, seconds),
-    'timers-256': shopWithTimers(route, 256, seconds),
-    'plain-256': plain(route, 256, seconds),
+async function storeTimers(context: Context, node: Target, count: number, at: number): Promise<void> {
+  const [caller] = openCallers(context, node, 1) as [Caller]
+  for (let first = 0; first < count; first += timersPerCommand) {
+    const orders = Array.from({ length: timersPerCommand }, (_, index) => orderOf(first + index, productsMax))
+    await caller.commit('order.later', { at, orders })
+  }
+  node.store.acknowledged += count
+}
+
+function flooded(node: Target): Contender {
+  let storingMs = 2_000
+  return async (turn) => {
+    const timers = turn.quick ? timersPerCommand : 40_000
+    const applied = () => untilEmpty(turn, node.store, newestTimerSql)
+    for (;;) {
+      const startedAt = Date.now()
+      const dueAt = Math.ceil(startedAt + storingMargin * storingMs + warmUpMs)
+      await storeTimers(turn, node, timers, dueAt)
+      storingMs = Date.now() - startedAt
+      if (dueAt - Date.now() >= warmUpMs / 2) {
+        const { seconds, p50Ms } = await resend(turn, node, { ...load, warmUp: () => sleep(dueAt - Date.now()), period: applied })
+        return { value: timers / seconds, p50Ms }
+      }
+      // Storing has left no time for the warm-up, so this flood is discarded.
+      await applied()
+    }
+  }
+}
+
+const header = ['measurement', 'Headrace', 'compared with', 'ratio']
+
+const flood = group({
+  async open(context) {
+    const node = await startNode(context, await storeInPostgres(await postgresAt(context, 1), shop))
+    const usual: Contender = (turn) =>
+      resend(turn, node, { ...load, warmUp: () => sleep(warmUpMs), period: () => sleep(turn.seconds(2) * 1_000) })
+    return { usual: verified(node.store, usual), flood: verified(node.store, flooded(node)) }
   },
-  figures: concurrencies.flatMap((connections) => {
-    const [timers, none] = [`timers-${connections}`, `plain-${connections}`] as const
-    return [
-      { name: `orders next to ${format(storedTimers)} timers, ${connections} connections`, of: timers },
-      { name: '… in an app without follow-ups', of: none },
-      { name: '… with timers relative to without', ratio: [timers, none], goal: { atLeast: 0.95 } },
-    ] as const
-  }),
-})
-
-const flood = comparison({
-  unit: 'orders/s',
-  contenders: {
-    'saturating': withoutFlood(saturatingCallers, seconds),
-    'saturating-flood': withFlood(saturatingCallers),
-    'light': withoutFlood(lightCallers, seconds),
-    'light-flood': withFlood(lightCallers),
-  },
-  figures: [
-    { name: 'the usual rate: orders from saturating callers', of: 'saturating' },
-    ...(['light', 'saturating'] as const).flatMap((callers) => {
-      const flooded = `${callers}-flood` as const
-      return [
-        { name: `${format(floodSize)} follow-ups due at once, ${callers} callers`, of: flooded },
-        { name: '… relative to the usual rate', ratio: [flooded, 'saturating'], goal: { atLeast: 0.7 } },
-        { name: "… with the callers' orders, relative to the usual rate", ratio: [flooded, 'saturating'], take: 'allOrders' },
-        { name: "… the callers' median wait", of: flooded, take: 'p50Ms', unit: 'ms' },
-        { name: '… their median wait without the flood', of: callers, take: 'p50Ms', unit: 'ms' },
-        { name: '… with the flood relative to without', ratio: [flooded, callers], take: 'p50Ms', goal: { atMost: 2 } },
-      ] as const
-    }),
+  report: ({ median, ratio }) => [
+    [
+      header,
+      ['timers per second, and the usual orders', median('flood'), median('usual'), ratio('flood', 'usual')],
+      ["callers' median ms, and their usual wait", median('flood', 'p50Ms'), median('usual', 'p50Ms'), ratio('flood', 'usual', 'p50Ms')],
+    ],
   ],
 })
 
-const checkout = comparison({
-  unit: 'flows/s',
-  contenders: {
-    'headrace-64': checkoutOnHeadrace(64, checkoutSeconds),
-    'dbos-64': checkoutOnDbos(64, checkoutSeconds),
-    'headrace-256': checkoutOnHeadrace(256, checkoutSeconds),
-    'dbos-256': checkoutOnDbos(256, checkoutSeconds),
+const checkout = group({
+  async open(context) {
+    const postgres = await postgresAt(context, 1)
+    return { headrace: await checkoutOnHeadrace(context, postgres), dbos: await checkoutOnDbos(context, postgres) }
   },
-  figures: concurrencies.flatMap((buyers) => {
-    const [headrace, dbos] = [`headrace-${buyers}`, `dbos-${buyers}`] as const
-    return [
-      { name: `hold, pay, charge and mail, ${buyers} flows at a time`, of: headrace },
-      { name: `… DBOS ${dbosVersion}`, of: dbos },
-      { name: '… Headrace relative to DBOS', ratio: [headrace, dbos], goal: { atLeast: 10 } },
-    ] as const
-  }),
+  report: ({ median, ratio }) => [
+    [header, ['checkouts per second, and DBOS 4.27', median('headrace'), median('dbos'), ratio('headrace', 'dbos')]],
+  ],
 })
 
-requirePrograms()
-
-export default bench('flows', { comparisons: selectComparisons({ 'no-sends': noSends, flood, checkout }) })
+export default { libraries: ['fastify', 'drizzle-orm', 'pg'], groups: { flood, checkout } } satisfies Bench

@@ -1,128 +1,127 @@
 /**
- * Benchmarks three nodes that share a home database in PostgreSQL. Measures the overhead of sending requests to a
- * standby node, and how long callers wait during failures. Run with `npm run bench -- nodes`.
+ * Runs three nodes on one PostgreSQL database. Measures what forwarding costs, and how long callers wait during faults.
+ *
+ * Each node has its own relay, so pausing that relay cuts the node off from PostgreSQL. During a fault, `headrace/client`
+ * knows all nodes and sends 500 orders per second, which is what one process can send while it shares two cores with them.
+ * The turn fails if an order fails, is lost, or is applied twice.
  */
-import { load } from './embedded/load.ts'
-import { bench, comparison, type ContenderFactory, type Sample, shared } from './harness.ts'
-import { Group, names } from './nodes/group.ts'
-import { orderDuring } from './nodes/orders.ts'
-import { homeFaults, nodeFaults, Site } from './nodes/fault-injection.ts'
-import { newPostgres } from './servers/database.ts'
+import { randomUUID } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Server } from '../test/support/dev-servers/servers.ts'
+import { waitsAround } from './driver/loops.ts'
+import { sendLoad, steady } from './driver/wrk.ts'
+import { type Bench, type Contender, type Context, group, type Turn } from './harness.ts'
+import { postgresAt, startRelay, storeInPostgres, verified, withPort } from './servers/databases.ts'
+import { signalNode, startNode, type Target } from './servers/processes.ts'
+import { ordersOf, shop } from './shop/workload.ts'
 
-const group = shared(async ({ directory }) => {
-  const server = await newPostgres()
-  const nodes = await Group.start(directory, () => ({ BENCH_URL: server.url }))
-  return {
-    nodes,
-    async close() {
-      await nodes.close()
-      await server.stop()
-    },
-  }
-})
-
-type Run = (nodes: Group, quick: boolean) => Promise<Record<string, number> & { readonly value: number }>
-
-const onGroup =
-  (run: Run): ContenderFactory =>
-  async (workplace) => {
-    const { nodes } = await group.enter(workplace)
-    return { run: () => run(nodes, workplace.quick), close: () => group.leave() }
-  }
-
-/** Sends the same load first to the owner node and then to a standby node, and returns both measurements. */
-async function loads(nodes: Group, route: string, connections: number, seconds: number) {
-  const { owner, standby } = await nodes.roles()
-  const [first, second] = [nodes.node(owner), nodes.node(standby)]
-  const pid = first.child.pid as number
-  const direct = await load({ url: first.url, route, connections, seconds, pid })
-  const sent = await load({ url: second.url, route, connections, seconds, pid: second.child.pid as number, behind: pid })
-  return { direct, sent }
+interface Node extends Target {
+  readonly name: string
+  readonly relay: Server
 }
 
-const sendingOn: Run = async (nodes, quick) => {
-  const many = await loads(nodes, '/commands/order.buy', 64, quick ? 1 : 4)
-  const one = await loads(nodes, '/commands/order.buy', 1, quick ? 1 : 2)
-  return {
-    value: many.sent.value,
-    ofOwner: many.sent.value / many.direct.value,
-    standbyUs: many.sent['ownerUs'] as number,
-    ownerMoreUs: (many.sent['behindUs'] as number) - (many.direct['ownerUs'] as number),
-    moreMs: (one.sent.p50Ms as number) - (one.direct.p50Ms as number),
-  }
-}
+const ordersPerSecond = 500
+/** A fault lasts longer than a takeover, so that its end does not shorten a wait. */
+const faultMs = 4_500
+const token = randomUUID()
+const headers = { authorization: `Bearer ${token}` }
 
-const reading: Run = async (nodes, quick) => {
-  const { direct, sent } = await loads(nodes, '/queries/stock.left?sku=hot', 64, quick ? 1 : 4)
-  return { value: sent.value, ofOwner: sent.value / direct.value }
-}
+async function startCluster(context: Context) {
+  const postgres = await postgresAt(context, 0)
+  const store = await storeInPostgres(postgres, shop)
+  const nodes = new Map<string, Node>()
 
-/**
- * Measures the longest wait while the owner hands over to another node. Orders arrive at up to 60% of the owner's
- * capacity, from clients on the same machine as all nodes.
- */
-const handingOver: Run = async (nodes) => {
-  const perSecond = await nodes.steadyRate()
-  const { owner } = await nodes.roles()
-  const { worstMs, failed } = await orderDuring(
-    names.map((name) => nodes.node(name).url),
-    perSecond,
-    () => nodes.drain(owner),
-  )
-  if (Object.keys(failed).length > 0) throw new Error(`Orders have failed: ${JSON.stringify(failed)}.`)
-  return { value: worstMs }
-}
-
-const site = shared(({ directory }) => Site.start(directory))
-
-const onSite =
-  (injectFault: (site: Site, round: number) => Promise<Sample>): ContenderFactory =>
-  async (workplace) => {
-    const entered = await site.enter(workplace)
-    return { run: ({ index }) => injectFault(entered, index), close: () => site.leave() }
+  async function start(name: string, relay: Server): Promise<void> {
+    const BENCH_URL = withPort(store.environment['BENCH_URL'] as string, relay.port)
+    const environment = { BENCH_URL, HEADRACE_NODE_NAME: name, HEADRACE_ADMIN_TOKEN: token }
+    nodes.set(name, { ...(await startNode(context, store, { environment })), name, relay })
   }
 
-/** One contender for each injected fault. The benchmark fails if an order fails, is lost or is applied twice. */
-const faults: Record<string, ContenderFactory> = Object.fromEntries([
-  ...(['owner', 'standby'] as const).flatMap((role) =>
-    nodeFaults.map((fault) => [`${role} ${fault}`, onSite((site) => site.injectNodeFault(role, fault))]),
-  ),
-  ...homeFaults.map((fault) => [`PostgreSQL ${fault}`, onSite((site, round) => site.injectHomeFault(fault, round))]),
-])
+  /** Waits until all nodes are ready. */
+  async function roles({ signal }: Context): Promise<{ readonly owner: Node; readonly standby: Node }> {
+    for (; ; await sleep(50, undefined, { signal })) {
+      const response = await fetch(`${nodes.get('a')?.url}/admin/nodes`, { headers })
+      const listed = ((await response.json()) as { nodes?: { name: string; state: string; owner: boolean }[] }).nodes ?? []
+      const ready = listed.filter(({ state }) => state === 'ready')
+      const [owner, standby] = [true, false].map((isOwner) => nodes.get(ready.find((node) => node.owner === isOwner)?.name ?? ''))
+      if (ready.length === nodes.size && owner !== undefined && standby !== undefined) return { owner, standby }
+    }
+  }
 
-export default bench('nodes', {
-  comparisons: [
-    comparison({
-      unit: 'orders/s',
-      contenders: { sendingOn: onGroup(sendingOn) },
-      figures: [
-        { name: 'orders sent to a standby, 64 connections', of: 'sendingOn' },
-        { name: '… relative to orders sent to the owner', of: 'sendingOn', take: 'ofOwner', unit: '×' },
-        { name: '… CPU of the standby per forwarded order', of: 'sendingOn', take: 'standbyUs', unit: 'µs', goal: { atMost: 15 } },
-        { name: '… extra CPU of the owner per forwarded order', of: 'sendingOn', take: 'ownerMoreUs', unit: 'µs', goal: { atMost: 15 } },
-        { name: '… added latency for one caller, p50', of: 'sendingOn', take: 'moreMs', unit: 'ms', goal: { atMost: 1 } },
-      ],
-    }),
-    comparison({
-      unit: 'queries/s',
-      contenders: { reading: onGroup(reading) },
-      figures: [
-        { name: 'cached queries on a standby', of: 'reading' },
-        { name: '… relative to the owner', of: 'reading', take: 'ofOwner', unit: '×', goal: { atLeast: 0.5 } },
-      ],
-    }),
-    comparison({
-      unit: 'ms',
-      contenders: { handingOver: onGroup(handingOver) },
-      figures: [{ name: 'handover: the longest wait for an outcome', of: 'handingOver', goal: { atMost: 300 } }],
-    }),
-    comparison({
-      unit: 'ms',
-      contenders: faults,
-      figures: [
-        { name: 'orders during the faults', of: 'owner killed', take: 'perSecond', unit: 'orders/s' },
-        ...Object.keys(faults).map((of) => ({ name: `${of}: the longest wait`, of, goal: { atMost: 3_000 } })),
-      ],
-    }),
+  for (const name of ['a', 'b', 'c']) await start(name, await startRelay(context, postgres.server, 1))
+  return { server: postgres.server, store, nodes, start, roles }
+}
+
+const forwarding = group({
+  async open(context) {
+    const { owner, standby } = await (await startCluster(context)).roles(context)
+    return { owner: steady(owner, ordersOf(1), 64), standby: steady(standby, ordersOf(1), 64) }
+  },
+  report: ({ ratio }) => [
+    [
+      ['measurement', 'result'],
+      ['rate of orders sent to a standby, relative to the owner', ratio('standby', 'owner')],
+    ],
   ],
 })
+
+const faults = group({
+  warmUp: false,
+  async open(context) {
+    const { server, store, nodes, start, roles } = await startCluster(context)
+    for (const node of nodes.values()) await sendLoad(context, node, { requests: ordersOf(1), connections: 16, seconds: 1 })
+
+    const during = (role: 'owner' | 'standby', fault: (node: Node, turn: Turn) => Promise<unknown>): Contender =>
+      verified(store, async (turn) => {
+        const node = (await roles(turn))[role]
+        const { maxMs } = await waitsAround(turn, [...nodes.values()], ordersPerSecond, () => fault(node, turn))
+        if (fault === kill) await start(node.name, node.relay)
+        return maxMs / 1_000
+      })
+    const kill = (node: Node): Promise<void> => {
+      signalNode(node, 'SIGKILL')
+      return sleep(faultMs)
+    }
+    return {
+      killed: during('owner', kill),
+      frozen: during('owner', async (node) => {
+        signalNode(node, 'SIGSTOP')
+        await sleep(faultMs)
+        signalNode(node, 'SIGCONT')
+      }),
+      cut: during('owner', async ({ relay }) => {
+        relay.pause()
+        await sleep(faultMs)
+        relay.resume()
+      }),
+      drained: during('owner', async ({ url, name }) => {
+        for (const action of ['drain', 'resume']) {
+          const response = await fetch(`${url}/admin/nodes/${name}/${action}`, { method: 'POST', headers })
+          if (!response.ok) throw new Error(`The node did not ${action}: ${await response.text()}`)
+          await sleep(2_000)
+        }
+      }),
+      standby: during('standby', kill),
+      // The outage grows with the round, so that PostgreSQL returns at different points of the nodes' retry delays.
+      postgres: during('owner', async (_, { round }) => {
+        await server.kill()
+        await sleep(300 + 1_800 * (round % 3))
+        await server.restart()
+        return performance.now()
+      }),
+    }
+  },
+  report: ({ of }) => [
+    [
+      ['fault', 'longest wait, seconds'],
+      ['the owner is killed', of('killed')],
+      ['… frozen', of('frozen')],
+      ['… cut off from PostgreSQL', of('cut')],
+      ['… drained', of('drained')],
+      ['a standby is killed', of('standby')],
+      ['PostgreSQL is killed, counted from its return', of('postgres')],
+    ],
+  ],
+})
+
+export default { libraries: [], groups: { forwarding, faults } } satisfies Bench

@@ -1,129 +1,115 @@
 /**
- * Measures what two cores can show about partitions: the rate where waiting is the limit, the CPU time for an order,
- * the waits while an owner is killed, the cost of shared rows, and the memory of an idle node. Run with
- * `npm run bench -- partitions`. It needs Linux, PostgreSQL, wrk and a C compiler. BENCH_GROUP, BENCH_CONTENDER and
- * BENCH_SECONDS work as in `distance`.
+ * Compares one partition with four, on one node whose partitions share the tables of one PostgreSQL database. Two cores
+ * cannot show that the rate grows with the cores, so the groups measure waiting, CPU time and shared rows.
+ *
+ * In the first two groups, each partition has its own callers, and each product has its own ten buyers. So all partitions
+ * have the same load, and share no row.
  */
-import { roundTripMs } from './distance/postgres.ts'
-import { requirePrograms, secondsPerTurn, selectComparisons } from './distance/settings.ts'
-import { bench, comparison, type ContenderFactory, type Round } from './harness.ts'
-import { killPartitions, waitsDuring } from './partitions/kill.ts'
-import { idleNode } from './partitions/memory.ts'
-import { type Shop, shopsAt } from './partitions/shop.ts'
+import { createClient } from 'headrace/client'
+import { inParallel } from './driver/loops.ts'
+import { sendTogether, steady } from './driver/wrk.ts'
+import { type Bench, type Contender, type Context, group } from './harness.ts'
+import { type DatabaseServer, postgresAt, storeInPostgres, verified } from './servers/databases.ts'
+import { cpuMsOf, startNode, type Target } from './servers/processes.ts'
+import { ordersOf, productsMax, shop } from './shop/workload.ts'
 
-const secondsIn = ({ quick }: Round, seconds: number): number => (quick ? 0.2 : secondsPerTurn(seconds))
-const nameOf = (partitions: number): string => (partitions === 1 ? '1 partition' : `${partitions} partitions`)
-const one = nameOf(1)
+const productsPerPartition = 500
+const header = ['measurement', '1 partition', '4, relative to 1']
 
-const contendersWith = (counts: readonly number[], create: (partitions: number) => ContenderFactory): Record<string, ContenderFactory> =>
-  Object.fromEntries(counts.map((count) => [nameOf(count), create(count)]))
+const startShop = async (context: Context, postgres: DatabaseServer, partitions: number): Promise<Target> =>
+  startNode(context, await storeInPostgres(postgres, shop), { environment: { BENCH_PARTITIONS: String(partitions) } })
 
-/** Each process compiles its own code. So the warm-up is the same number of orders for each partition, and not the same time. */
-async function warmUp(shop: Shop, round: Round, load: { route: string; connections: number }, orders: number): Promise<void> {
-  for (let applied = 0; round.index < 0 && !round.quick && applied < orders;)
-    applied += (await shop.orderEvenly({ ...load, seconds: 4, signal: round.signal })).committed
+/** The positions of one partition differ by multiples of the number of partitions. */
+async function productsByPartition({ url }: Target, partitions: number): Promise<number[][]> {
+  const client = createClient({ urls: [url] })
+  const lists = Array.from({ length: partitions }, (): number[] => [])
+  for (let first = 1; lists.some(({ length }) => length < productsPerPartition); first += 100) {
+    await inParallel(100, 100, async (index) => {
+      const { position } = await client.product.locate({ sku: `s${first + index}` })
+      lists[position % partitions]?.push(first + index)
+    })
+  }
+  return lists.map((list) => list.slice(0, productsPerPartition))
 }
 
-const distantShop = shopsAt(5)
-const nearShop = shopsAt(1)
-const connectionsPerPartition = 16
+interface EvenLoad {
+  readonly command: string
+  /** These two numbers apply to each partition. Each process compiles its own code, so the warm-up counts orders and not time. */
+  readonly connections: number
+  readonly warmUpOrders: number
+}
 
-const waiting = comparison({
-  unit: 'orders/s',
-  contenders: contendersWith([1, 4, 8], (partitions) => {
-    let tripMs: number | undefined
-    return distantShop(partitions, async (shop, round) => {
-      tripMs ??= partitions === 1 ? await roundTripMs(shop.relayedUrl) : 0
-      const load = { route: '/commands/order.databases', connections: connectionsPerPartition, signal: round.signal }
-      await warmUp(shop, round, load, 1_500 * partitions)
-      const { perSecond } = await shop.orderEvenly({ ...load, seconds: secondsIn(round, 3) })
-      return { value: perSecond, tripMs }
-    })
-  }),
-  figures: [
-    { name: 'SQL handlers, PostgreSQL 5 ms away: 1 partition', of: one },
-    { name: '… the measured round trip', of: one, take: 'tripMs', unit: 'ms' },
-    { name: '… 4 partitions', of: nameOf(4) },
-    { name: '… relative to 1 partition', ratio: [nameOf(4), one], goal: { atLeast: 3.5 } },
-    { name: '… 8 partitions', of: nameOf(8) },
-    { name: '… relative to 1 partition', ratio: [nameOf(8), one], goal: { atLeast: 6 } },
-  ],
-})
+/** Starts a warm node. `order` loads all its partitions evenly for some seconds. */
+async function evenlyLoaded(
+  context: Context,
+  postgres: DatabaseServer,
+  partitions: number,
+  { command, connections, warmUpOrders }: EvenLoad,
+) {
+  const node = await startShop(context, postgres, partitions)
+  const requests = (await productsByPartition(node, partitions)).map((list) => ({
+    ...ordersOf(productsMax, command),
+    WORKLOAD: 'own-buyers',
+    PRODUCT_LIST: list.join(),
+  }))
+  async function order(during: Context, seconds: number) {
+    const loads = requests.map((each) => [node, { requests: each, connections: during.quick ? 4 : connections, seconds }] as const)
+    // A busy node needs about two seconds to accept a thousand connections.
+    const results = await sendTogether(during, 2, loads)
+    const sum = (field: 'value' | 'committed'): number => results.reduce((total, result) => total + result[field], 0)
+    return { value: sum('value'), committed: sum('committed') }
+  }
+  while (!context.quick && node.store.acknowledged < warmUpOrders * partitions) await order(context, 4)
+  return { node, order }
+}
 
-/** The number of callers per partition determines the size of the batches. */
-const cpuConnectionsPerPartition = 128
-
-const cpu = comparison({
-  unit: 'µs',
-  contenders: contendersWith([1, 2, 4, 8], (partitions) =>
-    nearShop(partitions, async (shop, round) => {
-      const load = { route: '/commands/order.tables', connections: round.quick ? 4 : cpuConnectionsPerPartition, signal: round.signal }
-      await warmUp(shop, round, load, 40_000 * partitions)
-      const batchesBefore = await shop.batches()
-      const before = shop.cpuMs()
-      // A process is slower for its first orders after a pause. So each partition gets about the same number of orders per turn.
-      const { committed, perSecond } = await shop.orderEvenly({ ...load, seconds: secondsIn(round, 3 * partitions) })
-      const after = shop.cpuMs()
-      const perOrderUs = (part: keyof typeof after): number => ((after[part] - before[part]) * 1_000) / committed
-      const batchSize = committed / ((await shop.batches()) - batchesBefore)
-      return { value: perOrderUs('node'), databaseUs: perOrderUs('database'), batchSize, perSecond }
-    }),
-  ),
-  figures: [1, 2, 4, 8]
-    .map(nameOf)
-    .flatMap((of) => [
-      { name: `CPU of the node per order, with tables: ${of}`, of },
-      ...(of === one ? [] : [{ name: '… relative to 1 partition', ratio: [of, one] as const, goal: { atMost: 1.25 } }]),
-      { name: '… mean batch size', of, take: 'batchSize', unit: 'orders' },
-      { name: '… CPU of PostgreSQL per order', of, take: 'databaseUs' },
-      { name: '… rate', of, take: 'perSecond', unit: 'orders/s' },
-    ]),
-})
-
-const kill = comparison({
-  unit: 'ms',
-  contenders: {
-    steady: nearShop(killPartitions, (shop, round) => waitsDuring('steady', shop, round)),
-    killed: nearShop(killPartitions, (shop, round) => waitsDuring('killed', shop, round)),
-  },
-  figures: [
-    { name: 'p99 of 3 of 4 partitions, without a kill', of: 'steady' },
-    { name: '… while the owner of the fourth is killed', of: 'killed' },
-    { name: '… relative to no kill', ratio: ['killed', 'steady'], goal: { atMost: 2 } },
-    { name: '… the longest wait in the killed partition', of: 'killed', take: 'victimMs' },
-  ],
-})
-
-const sharedRows = comparison({
-  unit: 'orders/s',
-  contenders: contendersWith([1, 4], (partitions) =>
-    nearShop(partitions, async (shop, round) => {
-      const load = { route: '/commands/order.tables', connections: 64, settings: { WORKLOAD: 'shop', BUYERS: 100 }, signal: round.signal }
-      const { perSecond, p50Ms, p99Ms } = await shop.order({ ...load, seconds: secondsIn(round, 2) })
-      return { value: perSecond, p50Ms, p99Ms }
-    }),
-  ),
-  figures: [
-    { name: 'all orders share 100 wallets, with tables: 1 partition', of: one },
-    { name: '… 4 partitions', of: nameOf(4) },
-    { name: '… relative to 1 partition', ratio: [nameOf(4), one] },
-  ],
-})
-
-const memory = comparison({
-  unit: 'MiB',
-  rounds: 3,
+const waiting = group({
   warmUp: false,
-  contenders: { idle: idleNode },
-  figures: [
-    { name: 'resident memory of an idle node with 4 partitions and perform', of: 'idle', goal: { atMost: 700 } },
-    { name: '… its processes', of: 'idle', take: 'processes', unit: 'processes' },
+  async open(context) {
+    const postgres = await postgresAt(context, 5)
+    const rate = async (partitions: number): Promise<Contender> => {
+      const load = { command: 'order.databases', connections: 16, warmUpOrders: 500 }
+      const { node, order } = await evenlyLoaded(context, postgres, partitions, load)
+      return verified(node.store, (turn) => order(turn, 3))
+    }
+    return { one: await rate(1), four: await rate(4) }
+  },
+  report: ({ of, ratio }) => [[header, ['orders per second, SQL handlers, PostgreSQL 5 ms away', of('one'), ratio('four', 'one')]]],
+})
+
+const cpu = group({
+  warmUp: false,
+  async open(context) {
+    const postgres = await postgresAt(context, 1)
+    const cpuTime = async (partitions: number): Promise<Contender> => {
+      // The callers of a partition determine the size of its batches, which is about 60.
+      const load = { command: 'order.buy', connections: 128, warmUpOrders: 40_000 }
+      const { node, order } = await evenlyLoaded(context, postgres, partitions, load)
+      return verified(node.store, async (turn) => {
+        const [nodeMs, databaseMs] = [cpuMsOf(node.pid), cpuMsOf(postgres.server.pid)]
+        // A process is slower for its first orders after a pause. So each partition gets about the same number of orders per turn.
+        const { committed } = await order(turn, 3 * partitions)
+        const perOrderUs = (ms: number): number => (ms * 1_000) / committed
+        return { value: perOrderUs(cpuMsOf(node.pid) - nodeMs), databaseUs: perOrderUs(cpuMsOf(postgres.server.pid) - databaseMs) }
+      })
+    }
+    return { one: await cpuTime(1), four: await cpuTime(4) }
+  },
+  report: ({ of, ratio }) => [
+    [header, ["the node's CPU time per order, µs", of('one'), ratio('four', 'one')], ["… PostgreSQL's", of('one', 'databaseUs'), '']],
   ],
 })
 
-requirePrograms()
-
-export default bench('partitions', {
-  libraries: ['pg'],
-  comparisons: selectComparisons({ waiting, cpu, kill, 'shared-rows': sharedRows, memory }),
+const sharedRows = group({
+  async open(context) {
+    const postgres = await postgresAt(context, 1)
+    const requests = { ...ordersOf(productsMax), BUYERS: 100 }
+    return {
+      one: steady(await startShop(context, postgres, 1), requests, 64),
+      four: steady(await startShop(context, postgres, 4), requests, 64),
+    }
+  },
+  report: ({ of, ratio }) => [[header, ['orders per second on 100 shared wallets', of('one'), ratio('four', 'one')]]],
 })
+
+export default { libraries: [], groups: { waiting, cpu, 'shared-rows': sharedRows } } satisfies Bench

@@ -1,124 +1,140 @@
 /**
- * The main queue benchmark. Run with `npm run bench -- queue`. It measures:
- * - Headrace's queue compared with the plain RabbitMQ client, and with job queues on PostgreSQL.
- * - The latency of a message on an idle queue.
- * - The cost of joining consumers, of failing keys and of a backlog.
- * - Everything in the `kafka` benchmark.
+ * Compares Headrace's queue, with its default options, with two job queues on PostgreSQL and with the bare RabbitMQ client.
+ * All contenders of a group run in this process, and use one server on loopback.
  *
- * The `queue-more` benchmark covers BullMQ, writing a row for each message, and self-tuned settings.
- *
- * All contenders of a comparison use the same server and run in the same process. Published messages are deleted before
- * the next contender runs. On PostgreSQL, the consumers of the other libraries commit without waiting for the disk, as
- * Headrace's consumers do. If a crash loses an acknowledgement, the message is delivered again.
+ * A turn publishes messages and deletes them. It then fills the queue as fast as it can, and consumes the messages.
  */
-import { bench, type Comparison, comparison, type ContenderFactory } from './harness.ts'
-import { kafkaComparisons } from './kafka/comparisons.ts'
-import type { BareSettings } from './queue/amqp.ts'
-import { backlogs } from './queue/backlog.ts'
-import type { BenchQueue } from './queue/contender.ts'
-import { failingKeys } from './queue/failing-keys.ts'
-import { measured, onPostgres, onRabbitmq } from './queue/headrace.ts'
-import { idleLatency } from './queue/idle.ts'
+import { postgresQueue } from 'headrace/postgres'
+import { createQueue, type Queue, type QueueEngine } from 'headrace/queue'
+import { rabbitmqQueue } from 'headrace/rabbitmq'
+import { startRabbitmq } from '../test/support/dev-servers/servers.ts'
+import { inParallel, perSecond } from './driver/loops.ts'
+import { type Bench, type Contender, type Context, group } from './harness.ts'
+import { type BareSettings, bareAmqp } from './queue/amqp.ts'
+import { type BenchQueue, Meter, orderOf } from './queue/contender.ts'
 import { graphileWorker, pgBoss } from './queue/job-queues.ts'
-import { joiningConsumers } from './queue/joining.ts'
-import { bestBare, consuming, onServer, publishing, type Measurement } from './queue/rounds.ts'
-import { newDatabase, postgresql, rabbitmq } from './queue/servers.ts'
+import { owned, postgresAt } from './servers/databases.ts'
 
-type Operation = 'publish' | 'consume'
-const uses = { publish: publishing, consume: consuming } satisfies Record<Operation, (count: number) => Measurement>
+const topic = 'orders'
+const publishersAtOnce = 4_000
+const header = ['measurement', 'publish', 'consume']
+
+async function open(context: Context, engine: QueueEngine): Promise<Queue> {
+  const queue = createQueue({ engine })
+  context.defer(() => queue.close())
+  await queue.declare(topic)
+  return queue
+}
+
+function publish(queue: Queue, number: number): Promise<unknown> {
+  const order = orderOf(number)
+  return queue.producer.publish(topic, order, { key: order.sku })
+}
+
+const headrace = (queue: Queue): Omit<BenchQueue, 'close'> => ({
+  publish: (count) => inParallel(count, publishersAtOnce, (number) => publish(queue, number)),
+  async consume(count) {
+    const meter = new Meter(count)
+    const consumption = await queue.consumer.run(topic, () => meter.handle())
+    await meter.done
+    await consumption.close()
+    return meter.rate()
+  },
+  empty: async () => (await queue.topic(topic)).purge(),
+})
+
+async function competitor(context: Context, opening: Promise<BenchQueue>): Promise<BenchQueue> {
+  const queue = await opening
+  context.defer(() => queue.close())
+  return queue
+}
+
+/** The counts differ between the contenders, so that their turns take about equally long. */
+const exercising =
+  (queue: Omit<BenchQueue, 'close'>, published: number, consumed = published) =>
+  async ({ quick }: Context) => {
+    const [first, second] = quick ? [1_000, 1_000] : [published, consumed]
+    const value = await perSecond(first, () => queue.publish(first))
+    await queue.empty()
+    await (queue.fill ?? queue.publish)(second)
+    const consume = await queue.consume(second)
+    await queue.empty()
+    return { value, consume }
+  }
+
+const onPostgres = group({
+  async open(context) {
+    const postgres = await postgresAt(context, 0)
+    const newUrl = async (): Promise<string> => (await postgres.createDatabase()).url
+    return {
+      'headrace': exercising(headrace(await open(context, postgresQueue({ url: await newUrl() }))), 30_000),
+      'pg-boss': exercising(await competitor(context, pgBoss(await newUrl(), false)), 2_000),
+      'pg-boss-batches': exercising(await competitor(context, pgBoss(await newUrl(), true)), 30_000, 10_000),
+      'graphile': exercising(await competitor(context, graphileWorker(await newUrl(), false)), 2_000),
+      'graphile-batches': exercising(await competitor(context, graphileWorker(await newUrl(), true)), 30_000, 10_000),
+    }
+  },
+  report({ of, ratio }) {
+    const against = (other: Parameters<typeof of>[0]) => [ratio('headrace', other), ratio('headrace', other, 'consume')]
+    return [
+      [
+        header,
+        ['PostgreSQL, messages per second', of('headrace'), of('headrace', 'consume')],
+        ['… relative to pg-boss', ...against('pg-boss')],
+        ['… to its batch calls', ...against('pg-boss-batches')],
+        ['… to graphile-worker', ...against('graphile')],
+        ['… to its batch mode', ...against('graphile-batches')],
+      ],
+    ]
+  },
+})
 
 const rabbitMessages = 20_000
-const bare = (window: number, prefetch: number, acknowledged: number): BareSettings => ({ window, prefetch, acknowledged })
-/** The candidate settings for the plain RabbitMQ client. The client is measured with the fastest candidate. */
-const windows = [bare(256, 500, 1), bare(1_024, 500, 1), bare(2_048, 500, 1), bare(4_096, 500, 1)]
-const prefetches = [bare(1_024, 250, 1), bare(1_024, 500, 1), bare(1_024, 2_000, 1)]
-const bulkPrefetches = [bare(1_024, 500, 50), bare(1_024, 2_000, 200)]
+const candidates: readonly BareSettings[] = [
+  { window: 256, prefetch: 250 },
+  { window: 1_024, prefetch: 500 },
+  { window: 2_048, prefetch: 500 },
+  { window: 4_096, prefetch: 2_000 },
+]
 
-function publishOnBroker(): Comparison {
-  const server = rabbitmq()
-  const use = publishing(rabbitMessages)
-  return comparison({
-    unit: 'messages/s',
-    contenders: {
-      headrace: onServer(server, async (url) => measured(await onRabbitmq(url)), use),
-      bare: bestBare(server, windows, use),
-      least: bestBare(server, windows, use, 'least'),
-    },
-    figures: [
-      { name: 'RabbitMQ, publish', of: 'headrace' },
-      {
-        name: 'RabbitMQ, publish relative to the bare client, best window, same message',
-        ratio: ['headrace', 'bare'],
-        goal: { atLeast: 0.85 },
-      },
-      { name: 'RabbitMQ, publish relative to the bare client, best window, only an id', ratio: ['headrace', 'least'] },
-    ],
-  })
+/** The warm-up round tries all candidates, and the later rounds use the fastest window and the fastest prefetch. */
+async function bestBare(context: Context, url: string): Promise<Contender> {
+  let settings = candidates[0] as BareSettings
+  const exercise = exercising(
+    await competitor(
+      context,
+      bareAmqp(url, () => settings),
+    ),
+    rabbitMessages,
+  )
+  return async (turn) => {
+    // In the warm-up round, this keeps the first candidate from meeting a cold broker.
+    const sample = await exercise(turn)
+    if (turn.round >= 0) return sample
+    const tried: (BareSettings & typeof sample)[] = []
+    for (settings of candidates) tried.push({ ...settings, ...(await exercise(turn)) })
+    const bestIn = (field: 'value' | 'consume') => tried.reduce((best, each) => (each[field] > best[field] ? each : best))
+    settings = { window: bestIn('value').window, prefetch: bestIn('consume').prefetch }
+    return sample
+  }
 }
 
-function consumeOnBroker(): Comparison {
-  const server = rabbitmq()
-  const use = consuming(rabbitMessages)
-  return comparison({
-    unit: 'messages/s',
-    contenders: {
-      headrace: onServer(server, async (url) => measured(await onRabbitmq(url)), use),
-      bare: bestBare(server, prefetches, use),
-      bulk: bestBare(server, bulkPrefetches, use),
-    },
-    figures: [
-      { name: 'RabbitMQ, consume', of: 'headrace' },
-      { name: 'RabbitMQ, consume relative to the bare client, each acknowledged', ratio: ['headrace', 'bare'], goal: { atLeast: 0.85 } },
-      { name: 'RabbitMQ, consume relative to the bare client, acknowledged in bulk', ratio: ['headrace', 'bulk'] },
+const onRabbitmq = group({
+  async open(context) {
+    const { url } = await owned(context, startRabbitmq())
+    const queue = await open(context, rabbitmqQueue({ url, timeoutMs: 30_000 }))
+    return { headrace: exercising(headrace(queue), rabbitMessages), bare: await bestBare(context, url) }
+  },
+  report: ({ of, ratio }) => [
+    [
+      header,
+      ['RabbitMQ, messages per second', of('headrace'), of('headrace', 'consume')],
+      ['… relative to the bare client', ratio('headrace', 'bare'), ratio('headrace', 'bare', 'consume')],
     ],
-  })
-}
-
-const singleJobs = 2_000
-const manyJobs = 30_000
-/** The number of jobs for the batch modes of pg-boss and graphile-worker. Consuming takes longer than publishing, so it uses fewer jobs. */
-const batchedJobs: Record<Operation, number> = { publish: 30_000, consume: 10_000 }
-
-function onDatabase(operation: Operation): Comparison {
-  const server = postgresql()
-  const contender = (count: number, open: (url: string) => Promise<BenchQueue>): ContenderFactory =>
-    onServer(server, async (url) => open(await newDatabase(url)), uses[operation](count))
-  const figure = (other: 'pg-boss' | 'graphile-worker', form: '' | ' in batches', atLeast: number) =>
-    ({
-      name: `PostgreSQL, ${operation} relative to ${other}${form === '' ? ', single jobs' : form}`,
-      ratio: ['headrace', `${other}${form}`],
-      goal: { atLeast },
-    }) as const
-  return comparison({
-    unit: 'messages/s',
-    contenders: {
-      headrace: contender(manyJobs, async (url) => measured(await onPostgres(url))),
-      'pg-boss': contender(singleJobs, (url) => pgBoss(url, false)),
-      'pg-boss in batches': contender(batchedJobs[operation], (url) => pgBoss(url, true)),
-      'graphile-worker': contender(singleJobs, (url) => graphileWorker(url, false)),
-      'graphile-worker in batches': contender(batchedJobs[operation], (url) => graphileWorker(url, true)),
-    },
-    figures: [
-      { name: `PostgreSQL, ${operation}`, of: 'headrace' },
-      figure('pg-boss', '', 3),
-      figure('graphile-worker', '', 3),
-      figure('pg-boss', ' in batches', 0.7),
-      figure('graphile-worker', ' in batches', 0.7),
-    ],
-  })
-}
-
-export default bench('queue', {
-  libraries: ['amqplib', 'pg-boss', 'graphile-worker', '@platformatic/kafka'],
-  comparisons: [
-    publishOnBroker(),
-    consumeOnBroker(),
-    onDatabase('publish'),
-    onDatabase('consume'),
-    idleLatency(),
-    ...joiningConsumers(),
-    ...failingKeys(),
-    ...backlogs(),
-    ...kafkaComparisons(),
   ],
 })
+
+export default {
+  libraries: ['amqplib', 'pg-boss', 'graphile-worker'],
+  groups: { postgres: onPostgres, rabbitmq: onRabbitmq },
+} satisfies Bench

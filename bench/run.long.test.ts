@@ -1,92 +1,101 @@
-/** Tests the command line of the benchmark runner, in a temporary folder with two tiny benchmarks. */
-import { spawnSync } from 'node:child_process'
-import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+/** Tests the command line with a tiny benchmark in a temporary folder, and runs each real benchmark once with `--quick`. */
+import { execFile } from 'node:child_process'
+import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
-import { fileURLToPath } from 'node:url'
-import ts from 'typescript'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
+import { kafkaMissing, serverMissing } from '../test/support/dev-servers/servers.ts'
 
-const root = fileURLToPath(new URL('..', import.meta.url))
-let folder: string
+const root = path.join(import.meta.dirname, '..')
 
-beforeAll(() => {
-  folder = mkdtempSync(path.join(tmpdir(), 'headrace-run-'))
-  mkdirSync(path.join(folder, 'bench'))
-  for (const file of ['run.ts', 'harness.ts', 'statistics.ts'])
-    copyFileSync(path.join(root, 'bench', file), path.join(folder, 'bench', file))
-  symlinkSync(path.join(root, 'node_modules'), path.join(folder, 'node_modules'))
-  writeFileSync(path.join(folder, 'package.json'), '{"type":"module"}')
-  mkdirSync(path.join(folder, 'bench/node_modules/rival'), { recursive: true })
-  writeFileSync(path.join(folder, 'bench/node_modules/rival/package.json'), '{"version":"1.2.3"}')
-  writeFileSync(
-    path.join(folder, 'bench/counting.bench.ts'),
-    `import { bench, comparison } from './harness.ts'
-    console.log('noise of the bench')
-    export default bench('counting', {
-      libraries: ['typescript', 'rival'],
-      comparisons: [
-        comparison({
-          unit: 'rounds',
-          contenders: { up: () => ({ run: async ({ index, quick }) => { process.stdout.write('more noise\\n'); return quick ? 7 : index + 1 } }) },
-          figures: [{ name: 'counted', of: 'up', goal: { atLeast: 100 } }],
-        }),
-      ],
-    })`,
-  )
-  writeFileSync(
-    path.join(folder, 'bench/broken.bench.ts'),
-    `import { bench, comparison } from './harness.ts'
-    const fails = () => ({ run: async () => { throw new Error('no disk') } })
-    export default bench('broken', { comparisons: [comparison({ unit: '', contenders: { fails }, figures: [] })] })`,
-  )
-})
-afterAll(() => rmSync(folder, { recursive: true, force: true }))
-
-function run(...args: string[]): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
-  return spawnSync(process.execPath, ['bench/run.ts', ...args], { cwd: folder, encoding: 'utf8' })
+function bench(cwd: string, ...args: string[]): Promise<{ readonly status: unknown; readonly stdout: string; readonly stderr: string }> {
+  const options = { cwd, env: { ...process.env, BENCH_AGAINST: root } }
+  return new Promise((resolve) => {
+    execFile(process.execPath, ['bench/run.ts', ...args], options, (error, stdout, stderr) =>
+      resolve({ status: error?.code ?? 0, stdout, stderr }),
+    )
+  })
 }
 
-describe('npm run bench', () => {
-  test('with --json prints only one JSON line to standard output, whatever the benchmark prints', () => {
-    const { status, stdout, stderr } = run('counting', '--json', '--rounds', '4')
+describe('the command line', () => {
+  let folder: string
+  beforeAll(() => {
+    folder = mkdtempSync(path.join(tmpdir(), 'headrace-run-'))
+    mkdirSync(path.join(folder, 'bench/node_modules/rival'), { recursive: true })
+    for (const file of ['run.ts', 'harness.ts']) copyFileSync(path.join(root, 'bench', file), path.join(folder, 'bench', file))
+    writeFileSync(path.join(folder, 'package.json'), '{"type":"module"}')
+    writeFileSync(path.join(folder, 'bench/node_modules/rival/package.json'), '{"version":"1.2.3"}')
+    writeFileSync(
+      path.join(folder, 'bench/tiny.bench.ts'),
+      `const of = (up) => ({
+        open: async (context) => (context.directory(), { up }),
+        report: ({ of }) => [[['measurement', 'result'], ['counted', of('up')]]],
+      })
+      export default {
+        libraries: ['rival'],
+        groups: {
+          broken: of(async () => { throw new Error('no disk') }),
+          crashing: of(() => new Promise(() => setTimeout(() => { throw new Error('no socket') }))),
+          counting: of(async ({ round }) => round + 1),
+        },
+      }`,
+    )
+  })
+  afterAll(() => rmSync(folder, { recursive: true, force: true }))
+
+  test('prints the versions, and the tables of the named groups in Markdown', async () => {
+    const { status, stdout } = await bench(folder, 'tiny', 'counting', '--rounds', '4')
     expect(status).toBe(0)
-    expect(stdout.trimEnd().split('\n')).toHaveLength(1)
-    const printed = JSON.parse(stdout) as Record<string, unknown>
-    expect(Object.keys(printed)).toEqual(['bench', 'environment', 'figures'])
-    expect(printed).toMatchObject({
-      bench: 'counting',
-      environment: { node: process.version, quick: false, libraries: { typescript: ts.version, rival: '1.2.3' } },
-    })
-    expect(printed['figures']).toEqual([
-      { name: 'counted', value: 2.5, unit: 'rounds', goal: 100, goalIs: 'at least', met: false, median: 2.5, min: 1, max: 4, rounds: 4 },
-    ])
-    expect(stderr).toContain('noise of the bench')
-    expect(stderr).toContain('more noise')
+    expect(stdout).toContain('rival 1.2.3')
+    expect(stdout).toContain('| measurement | result |\n|---|---|\n| counted | 2.5 (1.0–4.0) |\n')
   })
 
-  test('without --json prints a table that marks missed goals, and with --quick warns that the figures mean nothing', () => {
-    const { status, stdout } = run('counting', '--quick')
-    expect(status).toBe(0)
-    expect(stdout).toMatch(/^counted\s+7\s+rounds\s+≥ 100\s+NO\s+7\s+7\s+7\s+1$/m)
-    expect(stdout).toContain(`beside typescript ${ts.version}, rival 1.2.3\n`)
-    expect(stdout).toContain('mean nothing')
-  })
-
-  test('lists the known benchmarks if the name is unknown', () => {
-    const { status, stdout, stderr } = run('embeded')
-    expect({ status, stdout }).toEqual({ status: 2, stdout: '' })
-    expect(stderr).toMatch(/There is no bench 'embeded'\.[\s\S]*NAME\s+broken, counting/)
-  })
-
-  test('refuses an unknown flag', () => {
-    expect(run('counting', '--fast')).toMatchObject({ status: 2, stdout: '' })
-  })
-
-  test('prints the error of a failing benchmark, exits with 1 and leaves no directory behind', () => {
-    const { status, stdout, stderr } = run('broken', '--json')
-    expect({ status, stdout }).toEqual({ status: 1, stdout: '' })
-    expect(stderr).toContain('no disk')
+  test('goes on after a group has failed, exits with 1, and leaves no directory behind', async () => {
+    const { status, stdout, stderr } = await bench(folder, 'tiny', '--quick')
+    expect(status).toBe(1)
+    expect(stdout).toMatch(/mean nothing.*broken: FAILED.*crashing: FAILED.*\| counted \|/s)
+    expect(stderr).toMatch(/no disk.*no socket/s)
     expect(readdirSync(path.join(folder, '.cache/bench'))).toEqual([])
   })
+
+  test.for([
+    [['tine'], "There is no benchmark 'tine'."],
+    [['tiny', 'count'], "tiny has no group 'count', only broken, crashing, counting."],
+    [['tiny', '--rounds', '0'], '--rounds must be a whole number'],
+    [['tiny', '--fast'], '--fast'],
+  ] as const)('refuses %j, and lists the benchmarks', async ([args, message]) => {
+    const { status, stdout, stderr } = await bench(folder, ...args)
+    expect({ status, stdout }).toEqual({ status: 2, stdout: '' })
+    expect(stderr).toContain(message)
+    expect(stderr).toMatch(/NAME +tiny/)
+  })
+})
+
+describe('a quick run', () => {
+  const names = readdirSync(import.meta.dirname).flatMap((file) => /^(.+)\.bench\.ts$/.exec(file)?.[1] ?? [])
+  const sections = readFileSync(path.join(root, 'docs/reference/benchmarks.md'), 'utf8').split(/^## /m)
+  const hasCompetitors = existsSync(path.join(root, 'bench/node_modules/.package-lock.json'))
+
+  /** Returns the lines of the tables, with `#` in place of each figure. Tables that start with `check` are not for the page. */
+  const rowsOf = (text: string): Set<string> =>
+    new Set(
+      text
+        .replace(/^\| check .*?\n\n/gms, '')
+        .match(/^\| .*/gm)
+        ?.map((line) => line.replace(/(?<=. \| )−?[\d,.]+(?: \([^|]+\))?(?= \|)/g, '#')),
+    )
+
+  test.for(names)(
+    'of %s succeeds, and prints the rows of its section of the benchmarks page',
+    { timeout: 600_000 },
+    async (name, { skip }) => {
+      skip(['cache', 'lock', 'queue'].includes(name) && !hasCompetitors, 'Run node scripts/setup.mjs --bench to install the competitors.')
+      const missing = name === 'kafka' ? kafkaMissing() : serverMissing('postgres')
+      skip(missing !== null, missing ?? '')
+      const { status, stdout, stderr } = await bench(root, name, '--quick')
+      expect(status, stderr).toBe(0)
+      if (name !== 'builds')
+        expect(rowsOf(stdout)).toEqual(rowsOf(sections.find((text) => text.includes(`npm run bench -- ${name}\``)) ?? ''))
+    },
+  )
 })

@@ -1,140 +1,105 @@
 /**
- * Benchmarks the write path and single transactions on database servers. Compares them with the plain drivers and with
- * a hand-written two-phase commit. Run with `npm run bench -- transactions`.
+ * Measures three things that depend on how a transaction commits:
  *
- * For the single transactions, all contenders share one PostgreSQL server and one MariaDB server, but each contender
- * has its own databases. All contenders run the same number of concurrent transactions, and these transactions never
- * touch the same rows.
- *
- * BENCH_GROUP runs only one group of comparisons, such as `BENCH_GROUP=home-in-postgres`.
+ * - Orders across PostgreSQL and MariaDB, against both commits of baselines/two-databases.ts.
+ * - The shop in this process with 2,048 orders for one product in flight, against the baselines' batches of 512.
+ * - Single transactions through a coordinator, which transactions/transfers.ts describes.
  */
 import { randomUUID } from 'node:crypto'
-import { mysql } from 'headrace/mysql'
-import { postgres } from 'headrace/postgres'
-import { type Coordinator, createCoordinator } from 'headrace/transaction'
-import { selectComparisons } from './distance/settings.ts'
-import { bench, comparison, type ContenderFactory, perSecond, recordLatencies, type Sample } from './harness.ts'
-import { pathComparisons } from './path/comparisons.ts'
-import { onMariadb, onPostgres, type Transfer, twoPhases } from './transactions/by-hand.ts'
-import { failover } from './transactions/failover.ts'
-import { ordersOverHttp } from './transactions/http-orders.ts'
-import { accounts, type Servers, sharedServers, type Urls } from './transactions/servers.ts'
+import { openBaseline } from './baselines/open.ts'
+import { closedLoop } from './driver/loops.ts'
+import { steady } from './driver/wrk.ts'
+import { type Bench, type Contender, type Context, group } from './harness.ts'
+import { mariadbAt, postgresAt, type Store, storeInPostgres, storeInSqlite, verified } from './servers/databases.ts'
+import { startBaseline, startNode } from './servers/processes.ts'
+import { defineShop } from './shop/shop.ts'
+import { orderOf, ordersOf, productsMax, shop, storeInBoth } from './shop/workload.ts'
+import { transfers } from './transactions/transfers.ts'
 
-const callers = 20
+const batchOrders = 512
+const batchesIn = ({ quick }: Context): number => (quick ? 2 : 40)
 
-interface Applying {
-  apply(transfer: Transfer): Promise<unknown>
-  close(): Promise<unknown>
-}
-
-/**
- * Returns a contender in which `callers` concurrent callers apply transfers. Each caller starts its next transfer when
- * its previous transfer has finished.
- */
-function entry(servers: Servers, name: string, transfers: number, open: (urls: Urls) => Promise<Applying> | Applying): ContenderFactory {
-  return async ({ quick }) => {
-    const applying = await open(await servers.enter(`${name}_${randomUUID().slice(0, 8)}`))
-    const total = quick ? 200 : transfers
+const twoDatabases = group({
+  async open(context) {
+    const [postgres, mariadb] = [await postgresAt(context, 1), await mariadbAt(context, 1)]
+    const node = await startNode(context, await storeInBoth(postgres, mariadb))
+    const byHand = await startBaseline(context, await storeInBoth(postgres, mariadb))
     return {
-      run: () => hammer(total, (transfer) => applying.apply(transfer)),
-      async close() {
-        await applying.close()
-        await servers.leave()
-      },
+      'one': steady(node, ordersOf(1), 256),
+      'one-two-phases': steady(byHand, ordersOf(1), 256),
+      'one-last-resource': steady(byHand, ordersOf(1, 'order.last-resource'), 256),
+      'many': steady(node, ordersOf(productsMax), 256),
+      'many-two-phases': steady(byHand, ordersOf(productsMax), 256),
+      'many-last-resource': steady(byHand, ordersOf(productsMax, 'order.last-resource'), 256),
     }
-  }
-}
-
-async function hammer(total: number, apply: (transfer: Transfer) => Promise<unknown>): Promise<Sample> {
-  const latencies = recordLatencies()
-  const run = randomUUID().slice(0, 8)
-  const one = async (caller: number): Promise<void> => {
-    for (let turn = 0; turn < total / callers; turn++) {
-      const account = ((turn * callers) % accounts) + caller
-      const started = performance.now()
-      await apply({ id: `t${run}_${caller}_${turn}`, account })
-      latencies.record(performance.now() - started)
-    }
-  }
-  const value = await perSecond(total, () => Promise.all(Array.from({ length: callers }, (_, caller) => one(caller))))
-  return { value, ...latencies.percentiles() }
-}
-
-type Name = keyof Urls
-
-/** Applies the same transfer as the hand-written contenders, but through Headrace's transaction coordinator. */
-function coordinated(names: readonly Name[]): (urls: Urls) => Promise<Applying> {
-  return async (urls) => {
-    const handles = { stock: postgres('stock', { url: urls.stock }), wallet: mysql('wallet', { url: urls.wallet }) }
-    for (const name of names) {
-      const participant = await handles[name].connect()
-      await participant.migrate()
-      await participant.close()
-    }
-    const coordinator: Coordinator = await createCoordinator({
-      deployment: 'bench',
-      databases: names.map((name) => handles[name]),
-      transactionsMax: callers,
-    })
-    const sign = { stock: -1, wallet: 1 }
-    return {
-      apply: ({ id, account }) =>
-        coordinator.transaction({ databases: names }, (tx) =>
-          Promise.all(
-            names.map(async (name) => {
-              const database = tx.database(name)
-              await database.addMany('account', 'id', [{ id: account, balance: sign[name] }])
-              await database.insertMany('entry', [{ id, account, amount: sign[name] }])
-            }),
-          ),
-        ),
-      close: () => coordinator.close(),
-    }
-  }
-}
-
-function oneDatabase(engine: string, name: Name, plain: (url: string, connections: number) => Applying) {
-  const servers = sharedServers()
-  const transfers = 3_000
-  return comparison({
-    unit: 'transactions/s',
-    contenders: {
-      headrace: entry(servers, 'ours', transfers, coordinated([name])),
-      plain: entry(servers, 'plain', transfers, (urls) => plain(urls[name], callers)),
-    },
-    figures: [
-      { name: `one ${engine}, through the coordinator`, of: 'headrace' },
-      { name: `one ${engine}, plain driver`, of: 'plain' },
-      { name: `one ${engine}, relative to the plain driver`, ratio: ['headrace', 'plain'], goal: { atLeast: 0.8 } },
+  },
+  report: ({ of, ratio }) => [
+    [
+      ['256 connections', 'one product', '10,000 products'],
+      ['orders per second', of('one'), of('many')],
+      ['… relative to a two-phase commit per order', ratio('one', 'one-two-phases'), ratio('many', 'many-two-phases')],
+      ['… to preparing only MariaDB', ratio('one', 'one-last-resource'), ratio('many', 'many-last-resource')],
     ],
-  })
-}
-
-function twoDatabases() {
-  const servers = sharedServers()
-  const transfers = 2_000
-  return comparison({
-    unit: 'transactions/s',
-    contenders: {
-      headrace: entry(servers, 'ours', transfers, coordinated(['stock', 'wallet'])),
-      unlogged: entry(servers, 'unlogged', transfers, (urls) => twoPhases(urls, callers, false)),
-      logged: entry(servers, 'logged', transfers, (urls) => twoPhases(urls, callers, true)),
-    },
-    figures: [
-      { name: 'PostgreSQL and MariaDB, through the coordinator', of: 'headrace' },
-      { name: '… two phases by hand, with the decision on disk', of: 'logged' },
-      { name: '… two phases by hand, no decision stored', of: 'unlogged' },
-      { name: 'relative to two phases by hand, with the decision', ratio: ['headrace', 'logged'], goal: { atLeast: 1 } },
-      { name: 'relative to two phases by hand, no decision stored', ratio: ['headrace', 'unlogged'], goal: { atLeast: 1 } },
-    ],
-  })
-}
-
-export default bench('transactions', {
-  libraries: ['pg', 'mysql2'],
-  comparisons: selectComparisons({
-    'in-process': pathComparisons,
-    'single': [oneDatabase('PostgreSQL', 'stock', onPostgres), oneDatabase('MariaDB', 'wallet', onMariadb), twoDatabases()],
-    'home-in-postgres': [ordersOverHttp('one product', 1, { atLeast: 12 }), ordersOverHttp('10,000 products', 10_000), failover],
-  }),
+  ],
 })
+
+async function inProcess(context: Context, store: Store): Promise<Contender> {
+  const { app, buy } = defineShop({ BENCH_DATA: context.directory(), ...store.environment })
+  await app.start()
+  context.defer(() => app.stop())
+  return verified(store, (turn) =>
+    closedLoop(batchesIn(turn) * batchOrders, 4 * batchOrders, async (number) => {
+      const { status } = await app.submit(buy, orderOf(number), { id: randomUUID() })
+      if (status !== 'committed') throw new Error(`An order has the status ${status}.`)
+      store.acknowledged += 1
+    }),
+  )
+}
+
+async function batchesByHand(context: Context, store: Store): Promise<Contender> {
+  const baseline = await openBaseline(store.environment)
+  context.defer(() => baseline.close())
+  const batch = async (number: number): Promise<void> => {
+    await baseline.batch(
+      Array.from({ length: batchOrders }, (_, index) => ({ id: randomUUID(), ...orderOf(number * batchOrders + index) })),
+    )
+    store.acknowledged += batchOrders
+  }
+  return verified(store, async (turn) => (await closedLoop(batchesIn(turn), 1, batch)) * batchOrders)
+}
+
+const batches = group({
+  async open(context) {
+    const [postgres, mariadb] = [await postgresAt(context, 1), await mariadbAt(context, 1)]
+    return {
+      'sqlite': await inProcess(context, storeInSqlite(context, shop)),
+      'sqlite-by-hand': await batchesByHand(context, storeInSqlite(context, shop)),
+      'postgres': await inProcess(context, await storeInPostgres(postgres, shop)),
+      'postgres-by-hand': await batchesByHand(context, await storeInPostgres(postgres, shop)),
+      'both': await inProcess(context, await storeInBoth(postgres, mariadb)),
+      'both-by-hand': await batchesByHand(context, await storeInBoth(postgres, mariadb)),
+    }
+  },
+  report: ({ ratio }) => [
+    [
+      ['2,048 orders in flight, in process', 'relative to hand-written batches of 512'],
+      ['SQLite', ratio('sqlite', 'sqlite-by-hand')],
+      ['PostgreSQL', ratio('postgres', 'postgres-by-hand')],
+      ['PostgreSQL and MariaDB', ratio('both', 'both-by-hand')],
+    ],
+  ],
+})
+
+const coordinator = group({
+  open: transfers,
+  report: ({ ratio }) => [
+    [
+      ['single transactions, 20 at a time', 'relative to the plain driver'],
+      ['PostgreSQL', ratio('postgres', 'postgres-by-hand')],
+      ['MariaDB', ratio('mariadb', 'mariadb-by-hand')],
+      ['both, against a two-phase commit', ratio('both', 'both-by-hand')],
+    ],
+  ],
+})
+
+export default { libraries: ['pg', 'mysql2'], groups: { 'two-databases': twoDatabases, batches, coordinator } } satisfies Bench

@@ -99,7 +99,7 @@ const plants = {
   'dist-is-not-source': ['test/planted.ts', "import { target } from '../dist/target.js'"],
   'examples-import-the-package': ['examples/planted.ts', "import { target } from '../src/owner/target.ts'"],
   'benches-measure-the-package': ['bench/planted.ts', "import { target } from '../src/components/queue/target.ts'"],
-  'competitors-are-for-benches': ['bench/uses-competitor.ts', "import { Queue } from 'bullmq'"],
+  'competitors-are-for-benches': ['bench/uses-competitor.ts', "import { PgBoss } from 'pg-boss'"],
   'imports-resolve': ['src/components/queue/nowhere.ts', "import { target } from './nowhere-else.ts'"],
 }
 

@@ -1,3 +1,6 @@
+import { writeFileSync } from 'node:fs'
+import path from 'node:path'
+import { DatabaseSync } from '@photostructure/sqlite'
 import * as fc from 'fast-check'
 import { describe, expect, test } from 'vitest'
 import { postgres } from '../../src/databases/postgres/database.ts'
@@ -6,32 +9,36 @@ import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { newDatabase } from '../../test/support/shared-servers.ts'
 import { repeatCount } from '../../test/support/tiers.ts'
-import { defineShop, postgresSchema } from '../embedded/shop.ts'
-import { closing, fill, homeAt, orderOf, type Place } from './fill.ts'
+import { defineShop, type ShopSettings } from '../shop/shop.ts'
+import { orderOf, shop } from '../shop/workload.ts'
+import { fill, withHome } from './fill.ts'
 
-async function newShop(engine: 'sqlite' | 'postgres'): Promise<Place> {
-  const place = { dataDir: newFolder(), url: engine === 'postgres' ? await newDatabase('postgres') : undefined }
-  if (place.url !== undefined) {
-    const participant = await postgres('shop', { url: place.url, schema: postgresSchema }).connect()
-    await closing(participant.migrate(), () => participant.close())
+async function newShop(engine: 'sqlite' | 'postgres'): Promise<ShopSettings> {
+  const BENCH_DATA = newFolder()
+  if (engine === 'sqlite') {
+    const file = path.join(BENCH_DATA, 'shop.sqlite')
+    writeFileSync(file, '', { mode: 0o600 })
+    const database = new DatabaseSync(file)
+    database.exec(shop.setupSql)
+    database.close()
+    return { BENCH_DATA }
   }
-  const { app, fill: stock } = defineShop(place)
-  await app.start()
-  await closing(app.submit(stock, {}), () => app.stop())
-  return place
+  const url = await newDatabase('postgres')
+  const connection = await postgres('shop', { url, schema: shop.setupSql }).connect()
+  await connection.migrate().finally(() => connection.close())
+  return { BENCH_DATA, BENCH_URL: url }
 }
 
 /**
  * Submits orders with these ids. Returns the results that the callers receive, and the outcomes that home then stores,
  * without their timestamps.
  */
-async function ordered(place: Place, ids: readonly string[]) {
+async function ordered(place: ShopSettings, ids: readonly string[]) {
   const { app, buy } = defineShop(place)
   await app.start()
-  const results = await closing(Promise.all(ids.map((id, number) => app.submit(buy, orderOf(number), { id }))), () => app.stop())
-  const home = await homeAt(place)
-  const [found, { outcomes }] = [await home.outcomes(ids.map((id) => `order.buy/default/${id}`)), await home.counts()]
-  await home.close()
+  const results = await Promise.all(ids.map((id, number) => app.submit(buy, orderOf(number), { id }))).finally(() => app.stop())
+  const scopedIds = ids.map((id) => `order.buy/default/${id}`)
+  const [found, { outcomes }] = await withHome(place, async (home) => [await home.outcomes(scopedIds), await home.counts()] as const)
   return { answers: results, outcomes, stored: new Map([...found].map(([id, { at: _, ...outcome }]) => [id, outcome])) }
 }
 
@@ -46,13 +53,9 @@ describe.for(['sqlite', 'postgres'] as const)('a home in %s', (engine) => {
       runs += 1
       const fresh = baseIds.map((id) => `${runs}-${id}`)
       const expected = await ordered(written, fresh)
-      const home = await homeAt(filled)
       // Read the first position from the stored outcomes, because the resent orders of earlier runs have also consumed positions.
       const after = Math.min(...[...expected.stored.values()].map(({ position }) => position)) - 1
-      await closing(
-        fill(home, after, fresh.length, perBatch, (number) => fresh[number] as string),
-        () => home.close(),
-      )
+      await withHome(filled, (home) => fill(home, after, fresh.length, perBatch, (number) => fresh[number] as string))
       expect(expected.stored.size).toBe(fresh.length)
       // The filled home must recognise these orders as duplicates. If it applied them again, they would get different positions.
       expect(await ordered(filled, fresh)).toEqual(expected)

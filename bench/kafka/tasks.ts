@@ -1,6 +1,6 @@
 /**
  * A child process of the Kafka benchmark, with its own topic. It runs each task that the parent sends, and replies with
- * the measured rate per second.
+ * the measured rate per second. Each contender has such a process, so that no contender pays for the garbage of another.
  */
 import { randomUUID } from 'node:crypto'
 import { on } from 'node:events'
@@ -13,18 +13,19 @@ import { kafkaLog } from 'headrace/kafka'
 import { z } from 'zod'
 import { KafkaProducer } from '../../src/tools/dev-servers/kafka-producer.ts'
 import { freePort } from '../../test/support/dev-servers/servers.ts'
-import { type Order, openByHand } from '../embedded/by-hand.ts'
-import { buyerOf } from '../embedded/shop.ts'
-import { inLanes, perSecond } from '../harness.ts'
+import { openSqlite } from '../baselines/sqlite.ts'
+import { inParallel, perSecond } from '../driver/loops.ts'
+import { orderInput } from '../shop/input.ts'
+import { orderOf } from '../shop/workload.ts'
 
 export interface Task {
   readonly name: keyof typeof tasks
   readonly count: number
   /** The URL of the Headrace node, for tasks that use a node. */
-  readonly url: string
+  readonly url?: string
 }
 
-const [kafka = '', directory = '', topic = ''] = process.argv.slice(2)
+const { BENCH_KAFKA: kafka = '', BENCH_DATA: directory = '', BENCH_TOPIC: topic = '' } = process.env
 const bootstrapBrokers = [new URL(kafka).host]
 /** The number of events that are published in one Kafka transaction. Headrace's relay uses the same number. */
 const pageEvents = 1_000
@@ -40,10 +41,10 @@ const writer = once(() => kafkaLog({ url: kafka, timeoutMs: 60_000 }))
 async function publishOrders(count: number): Promise<string> {
   const run = randomUUID().slice(0, 8)
   const orders = Array.from({ length: count }, (_, index) => ({
-    key: 'hot',
+    key: 's1',
     id: `${run}-${index}`,
     headers: { type: 'order.buy' },
-    body: JSON.stringify({ sku: 'hot', buyer: buyerOf(index), quantity: 1 }),
+    body: JSON.stringify(orderOf(index)),
   }))
   const own = await writer().writer({ app: 'other', topic })
   await own.publish(orders, '')
@@ -55,8 +56,6 @@ async function throughHeadrace({ count, url }: Task): Promise<number> {
   const applied = async (id: string): Promise<void> => {
     while (!(await (await fetch(`${url}/outcomes/order.buy/${id}`)).text()).includes('"committed"')) await pause(20)
   }
-  // Warm up first, as the HTTP load does, because V8 has discarded its compiled code while other contenders ran.
-  await applied(await publishOrders(count / 4))
   const last = await publishOrders(count)
   return perSecond(count, () => applied(last))
 }
@@ -64,27 +63,28 @@ async function throughHeadrace({ count, url }: Task): Promise<number> {
 const consumed = once(async () => {
   const consumer = new Consumer({ clientId: 'hand', groupId: 'hand', bootstrapBrokers, deserializers: stringDeserializers })
   const stream = await consumer.consume({ topics: [topic], mode: 'earliest', autocommit: 1_000, maxWaitTime: 500 })
-  return { messages: stream[Symbol.asyncIterator](), floor: openByHand(directory) }
+  return { messages: stream[Symbol.asyncIterator](), baseline: openSqlite(directory) }
 })
 
 /**
- * Measures a hand-written consumer that runs one transaction per message. The outcome table stores each id, so a
+ * Measures a hand-written consumer that runs one transaction per message. An order's id is its primary key, so a
  * redelivered message is harmless. Offsets are therefore committed only periodically.
  */
 async function byHand({ count }: Task): Promise<number> {
-  await publishOrders(count + 1)
-  const { messages, floor } = await consumed()
+  await publishOrders(count)
+  const { messages, baseline } = await consumed()
   const one = async (): Promise<void> => {
     const { value, headers } = (await messages.next()).value as { value: string; headers: Map<string, string> }
-    floor.apply([{ ...(JSON.parse(value) as Order), id: headers.get('id') as string }])
+    await baseline.order({ ...orderInput.parse(JSON.parse(value)), id: headers.get('id') as string })
   }
+  // The first message also waits for the consumer to join its group.
   await one()
-  return perSecond(count, () => inLanes(count, 1, one))
+  return perSecond(count - 1, () => inParallel(count - 1, 1, one))
 }
 
 const eventOf = (index: number) => ({
-  key: buyerOf(index),
-  message: { order: `order-${index}`, sku: 'hot', buyer: buyerOf(index), quantity: 1 },
+  key: `b${index % 10_000}`,
+  message: { order: `order-${index}`, ...orderOf(index) },
 })
 
 /**
@@ -102,7 +102,7 @@ async function relay({ count }: Task): Promise<number> {
     defineApp({ name: 'bench', dataDir: directory, commands: [emit], events: { topics: { [topic]: {} }, queue: kafkaLog({ url }) } })
   const filling = appOn(`kafka://127.0.0.1:${await freePort()}`)
   await filling.start()
-  await inLanes(count / 100, 16, (index) => filling.submit(emit, index))
+  await inParallel(count / 100, 16, (index) => filling.submit(emit, index))
   await filling.stop()
   const app = appOn(kafka)
   await app.start()

@@ -6,8 +6,7 @@ import { Redis } from 'ioredis'
 import { Mutex } from 'redis-semaphore'
 import { createLock, IoredisAdapter } from 'redlock-universal'
 import { redisLocks } from 'headrace/redis'
-import { createLocks } from 'headrace/lock'
-import { type Server, startRedis } from '../../test/support/dev-servers/servers.ts'
+import { createLocks, type Locks } from 'headrace/lock'
 
 export interface BenchLocks {
   /** Waits until the lock on the key is acquired. Resolves with a function that releases the lock. */
@@ -15,22 +14,19 @@ export interface BenchLocks {
   close(): Promise<void>
 }
 
-export type OpenLocks = (url: string) => BenchLocks
-
 const ttlMs = 30_000
 const waitMs = 120_000
 
-export const contenders = {
-  headrace(url) {
-    const locks = createLocks(redisLocks({ url, timeoutMs: 10_000 }), { ttlMs, waitMs })
-    return {
-      async take(key) {
-        const lease = await locks.acquire(key)
-        return () => lease.release()
-      },
-      close: () => locks.close(),
-    }
+export const wrapLocks = (locks: Locks): BenchLocks => ({
+  async take(key) {
+    const lease = await locks.acquire(key)
+    return () => lease.release()
   },
+  close: () => locks.close(),
+})
+
+export const onRedis = {
+  headrace: (url) => wrapLocks(createLocks(redisLocks({ url, timeoutMs: 10_000 }), { ttlMs, waitMs })),
   'redis-semaphore'(url) {
     const client = new Redis(url)
     return {
@@ -56,37 +52,4 @@ export const contenders = {
       close: async () => client.disconnect(),
     }
   },
-} satisfies Record<string, OpenLocks>
-
-/** Returns a Redis server that all contenders of a comparison share. */
-export function sharedRedis() {
-  let users = 0
-  let running: Promise<Server> | null = null
-  let admin: Redis | null = null
-  return {
-    async enter(): Promise<string> {
-      users += 1
-      running ??= startRedis()
-      const server = await running
-      admin ??= new Redis(server.url)
-      return server.url
-    },
-    /** Returns the number of commands that clients have sent since Redis started. Commands that run inside Lua scripts are not counted. */
-    async calls(): Promise<number> {
-      const info = (await admin?.info('commandstats')) ?? ''
-      const counted = [...info.matchAll(/^cmdstat_(set|get|eval|evalsha):calls=(\d+)/gm)]
-      // Redis also counts the SET and GET commands inside scripts. No contender's script uses SET, but the libraries' scripts use
-      // GET, so GET is excluded.
-      return counted.filter(([, name]) => name !== 'get').reduce((sum, [, , calls]) => sum + Number(calls), 0)
-    },
-    async leave(): Promise<void> {
-      users -= 1
-      if (users > 0 || running === null) return
-      admin?.disconnect()
-      const server = await running
-      running = null
-      admin = null
-      await server.stop()
-    },
-  }
-}
+} satisfies Record<string, (url: string) => BenchLocks>

@@ -23,11 +23,11 @@ export interface Order {
   readonly note: string
 }
 
-export const keys = 10_000
+const keys = 10_000
 const keyNames = Array.from({ length: keys }, (_, index) => `sku-${index}`)
 
-export function orderOf(number: number, keyCount = keys): Order {
-  return { number, sku: keyNames[number % keyCount] as string, buyer: `buyer-${number % 997}`, quantity: 1, note: 'leave it at the door' }
+export function orderOf(number: number): Order {
+  return { number, sku: keyNames[number % keys] as string, buyer: `buyer-${number % 997}`, quantity: 1, note: 'leave it at the door' }
 }
 
 /**
@@ -48,14 +48,10 @@ export class Meter {
     })
   }
 
-  get handled(): number {
-    return this.#handled
-  }
-
-  handle(messages = 1): void {
+  handle(): void {
     if (this.#handled === 0) this.#startedAt = performance.now()
-    this.#handled += messages
-    if (this.#handled >= this.#count && this.#handled - messages < this.#count) this.#finish()
+    this.#handled += 1
+    if (this.#handled === this.#count) this.#finish()
   }
 
   /** Returns the messages per second, from the first message until this call. */

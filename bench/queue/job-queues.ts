@@ -1,15 +1,12 @@
 /**
- * Adapters for popular job queues on PostgreSQL and Redis, configured for speed as their documentation recommends. Each
+ * Adapters for popular job queues on PostgreSQL, configured for speed as their documentation recommends. Each
  * queue is measured with one job per call, and in its batch mode.
  */
-import { Queue as BullQueue, Worker } from 'bullmq'
 import { Logger, makeWorkerUtils, run } from 'graphile-worker'
-import { Redis } from 'ioredis'
 import pg from 'pg'
 import { PgBoss } from 'pg-boss'
-import { inLanes } from '../harness.ts'
+import { inParallel } from '../driver/loops.ts'
 import { type BenchQueue, Meter, type Order, orderOf } from './contender.ts'
-import { withoutSync } from './servers.ts'
 
 const name = 'orders'
 /** The number of concurrent single-job calls, which is also the number of database connections. */
@@ -17,6 +14,9 @@ const callsAtOnce = 20
 /** The number of jobs per call in the batch modes. `batchesAtOnce` is the number of such calls that run concurrently. */
 const batchJobs = 1_000
 const batchesAtOnce = 2
+
+/** Consumers commit without waiting for the disk, as Headrace's consumers do. A lost acknowledgement only repeats a message. */
+const withoutSync = (url: string): string => `${url}?options=-c%20synchronous_commit%3Doff`
 
 const orders = (batch: number): Order[] => Array.from({ length: batchJobs }, (_, index) => orderOf(batch * batchJobs + index))
 const batchesOf = (count: number): number => Math.ceil(count / batchJobs)
@@ -28,22 +28,22 @@ export async function pgBoss(url: string, batched: boolean): Promise<BenchQueue>
   for (const boss of [producer, consumer]) boss.on('error', (error) => process.emitWarning(error))
   await producer.createQueue(name)
   const insert = (count: number): Promise<void> =>
-    inLanes(batchesOf(count), batchesAtOnce, (batch) =>
+    inParallel(batchesOf(count), batchesAtOnce, (batch) =>
       producer.insert(
         name,
         orders(batch).map((data) => ({ data })),
       ),
     )
   return {
-    publish: (count) => (batched ? insert(count) : inLanes(count, callsAtOnce, (number) => producer.send(name, orderOf(number)))),
+    publish: (count) => (batched ? insert(count) : inParallel(count, callsAtOnce, (number) => producer.send(name, orderOf(number)))),
     fill: insert,
     // The workers of pg-boss poll for jobs at most twice per second. This loop avoids that limit by calling `fetch` and
     // `complete` directly, as the workers do.
     async consume(count) {
       const meter = new Meter(count)
       const batchSize = batched ? batchJobs : 1
-      const lanes = batched ? batchesAtOnce : callsAtOnce
-      const lane = async (): Promise<void> => {
+      const workers = batched ? batchesAtOnce : callsAtOnce
+      const work = async (): Promise<void> => {
         for (;;) {
           const jobs = await consumer.fetch<Order>(name, { batchSize })
           if (jobs.length === 0) return
@@ -54,7 +54,7 @@ export async function pgBoss(url: string, batched: boolean): Promise<BenchQueue>
           )
         }
       }
-      await Promise.all(Array.from({ length: lanes }, lane))
+      await Promise.all(Array.from({ length: workers }, work))
       return meter.rate()
     },
     async empty() {
@@ -77,9 +77,9 @@ export async function graphileWorker(url: string, batched: boolean): Promise<Ben
   const utils = await makeWorkerUtils({ pgPool: producing, logger })
   await utils.migrate()
   const addAll = (count: number): Promise<void> =>
-    inLanes(batchesOf(count), batchesAtOnce, (batch) => utils.addJobs(orders(batch).map((payload) => ({ identifier: name, payload }))))
+    inParallel(batchesOf(count), batchesAtOnce, (batch) => utils.addJobs(orders(batch).map((payload) => ({ identifier: name, payload }))))
   return {
-    publish: (count) => (batched ? addAll(count) : inLanes(count, callsAtOnce, (number) => utils.addJob(name, orderOf(number)))),
+    publish: (count) => (batched ? addAll(count) : inParallel(count, callsAtOnce, (number) => utils.addJob(name, orderOf(number)))),
     fill: addAll,
     async consume(count) {
       const meter = new Meter(count)
@@ -112,40 +112,3 @@ export async function graphileWorker(url: string, batched: boolean): Promise<Ben
     },
   }
 }
-
-/** Opens a BullMQ queue. If `insert` is given, the worker calls it for each job to write one row to the table `done`. */
-export function bullmq(url: string, batched: boolean, insert?: (order: Order) => Promise<unknown>): BenchQueue {
-  const connection = new Redis(url, { maxRetriesPerRequest: null })
-  const queue = new BullQueue<Order>(name, { connection, defaultJobOptions: { removeOnComplete: true, removeOnFail: true } })
-  const publish = (count: number): Promise<void> =>
-    batched
-      ? inLanes(batchesOf(count), batchesAtOnce, (batch) => queue.addBulk(orders(batch).map((data) => ({ name, data }))))
-      : inLanes(count, publishersOfBull, (number) => queue.add(name, orderOf(number)))
-  return {
-    publish,
-    fill: (count) => inLanes(batchesOf(count), batchesAtOnce, (batch) => queue.addBulk(orders(batch).map((data) => ({ name, data })))),
-    async consume(count) {
-      const meter = new Meter(count)
-      const worker = new Worker<Order>(
-        name,
-        async ({ data }) => {
-          await insert?.(data)
-          meter.handle()
-        },
-        { connection, concurrency: workersOfBull },
-      )
-      await meter.done
-      await worker.close()
-      return meter.rate()
-    },
-    empty: () => queue.obliterate({ force: true }),
-    async close() {
-      await queue.close()
-      connection.disconnect()
-    },
-  }
-}
-
-/** The number of concurrent BullMQ publishers. Their calls are pipelined on one Redis connection, and share disk syncs. */
-const publishersOfBull = 1_000
-const workersOfBull = 200

@@ -10,5 +10,5 @@ export function benchmarkTable(header: string): string[][] {
   return rows.map((row) => row.split(/ *\| */).slice(1, -1))
 }
 
-/** Returns the median in a cell such as `2,050` or `6.5 (5.7 to 7.2)`. */
+/** Returns the median in a cell such as `2,050` or `6.5 (5.7–7.2)`. */
 export const numberIn = (cell: string): number => Number.parseFloat(cell.replaceAll(',', ''))

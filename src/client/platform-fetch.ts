@@ -9,7 +9,7 @@
  * The real `fetch` is used on other platforms, if the global `fetch` has been replaced, if `fetch` would change the
  * request's headers, and for servers that redirect or compress.
  *
- * `npm run bench -- balance` compares the fast path with `fetch`. Remove the fast path if it stops being faster.
+ * `npm run bench -- embedded client` compares the fast path with `fetch`. Remove the fast path if it stops being faster.
  */
 import { fieldOf, textFieldOf } from '../std/errors/thrown-values.ts'
 import { type Dispatcher, dispatch } from './undici-dispatch.ts'

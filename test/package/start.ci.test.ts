@@ -1,7 +1,4 @@
-/**
- * A node spends most of its startup time loading modules, so these tests count the loaded modules.
- * `npm run bench -- start` measures the time.
- */
+/** A node spends most of its startup time loading modules, so these tests count the loaded modules. */
 import { execFileSync } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
