@@ -123,7 +123,8 @@ export class BatchLoop {
       stopped: this.#lifetime.signal,
       batchLock: new Semaphore(1),
       headStart: this.#headStart,
-      // In the next turn of the event loop, the commit has been sent, and the commands that arrived meanwhile have been read.
+      // In the next turn of the event loop, the commit has been sent, and the commands that arrived meanwhile have been
+      // read. Looking again whenever a command arrives is no faster.
       onPlainCommit: (commands) => home.beginBehindCommit !== undefined && setImmediate(() => this.#beginHeadStart(commands)),
       committed: (result, ms) => (this.#suspectsLeft === 0 ? this.#committed(result, ms) : this.#committedSuspects(result, ms)),
     }

@@ -293,8 +293,11 @@ export class ChildSupervisor<ChildConfig> {
 }
 
 /**
- * Starts an owner, a reader or a performer. The child always runs the bundle (`scripts/bundle.mjs`), even if this
- * file runs from source. The app's imports of `headrace` resolve to the same bundle.
+ * Starts an owner, a reader or a performer. The child always runs the bundle (`scripts/bundle.mjs`), even if this file
+ * runs from source. The app's imports of `headrace` resolve to the same bundle.
+ *
+ * The child gets no V8 flags. Neither other thresholds for compilation nor a larger young generation makes a new owner
+ * faster. Only batches that run before the node is ready would, and they would call the app's handlers.
  */
 export function forkBundled(name: 'owner-main' | 'reader-main' | 'performer-main'): ChildProcess {
   return fork(join(packageRoot(), 'dist/bundle/process', `${name}.js`))

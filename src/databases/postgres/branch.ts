@@ -120,7 +120,10 @@ export class PostgresBranch implements Branch {
   #failure: HeadraceError | null = null
   #abortError: HeadraceError | null = null
   #hasSavepoint = false
-  /** Resolves when the next call may be sent. */
+  /**
+   * Resolves when the next call may be sent. Its promises cost a lone command about a tenth of its time, but avoiding
+   * them would need a second path for sending.
+   */
   #sendQueue: Promise<unknown> = Promise.resolve()
   #rollbackResult: Promise<boolean> | null = null
   #client: object | null = null

@@ -1,6 +1,9 @@
 /**
  * Implements the `Home` contract on one of the app's SQLite files. The methods read the stored records
  * (records/records.ts), or change them in a commit (commit-runner.ts).
+ *
+ * SQLite runs on the owner's thread. A thread of its own would cost four message round trips per batch, about 240 µs,
+ * which is as long as the fsync that it would hide.
  */
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'

@@ -1,8 +1,12 @@
 /**
- * Predicts the rows that a handler will `get` next, so that the first wave can *prefetch* them. A read is predicted if one rule
- * explains its key in the last two samples of the command: each key column has the value of a field of the submitted command, or
- * has stayed the same. A prefetch takes the locks that the next wave would take, in the same order. It is made only in a batch's
- * first attempt, with its short wait for locks. So a wrong prediction costs at most that wait and one retry, which has no predictions.
+ * Predicts the rows that a handler will `get` next, so that the first wave can *prefetch* them. A read is predicted if
+ * one rule explains its key in the last two samples of the command: each key column has the value of a field of the
+ * submitted command, or has stayed the same. A prefetch takes the locks that the next wave would take, in the same
+ * order. It is made only in a batch's first attempt, with its short wait for locks. So a wrong prediction costs at most
+ * that wait and one retry, which has no predictions.
+ *
+ * Reading rows without locks as the commands arrive would be faster, but is correct only while no other program writes
+ * them.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'

@@ -8,6 +8,9 @@
  *              usually from memory, and is validated again. The writes of an accepted command go into the cache and
  *              its write buffer.
  *   flush      The caller sends the write buffer. No result is final until the database has accepted those writes.
+ *
+ * On SQLite there is no round trip to save, so the row cache and the second runs only cost time. One executor still
+ * serves every engine, because a second executor that runs handlers one by one would gain only about a tenth.
  */
 import { setMaxListeners } from 'node:events'
 import { handlerTimeoutError } from '../../app/user-code-timeout.ts'

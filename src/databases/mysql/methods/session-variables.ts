@@ -3,13 +3,17 @@
  * variable such as `@tenant` belongs to the session, and no rollback clears it. So after a scope whose statements or
  * stored programs may have assigned one, the variables are *reset*.
  *
- * A reset restores the originals, which are the values that a pool or `init_connect` has given the new session. It takes
- * the names from the server's list of the session's variables. If the account cannot read that list, they come from the
- * app's statements and from the bodies of stored programs. A reset also restores some settings, which a program may change.
+ * A reset restores the originals, which are the values that a pool or `init_connect` has given the new session. It
+ * takes the names from the server's list of the session's variables. If the account cannot read that list, they come
+ * from the app's statements and from the bodies of stored programs. A reset also restores some settings, which a
+ * program may change.
  *
  * A *check* finds what the resets have missed: a program that is too new to be known, a hidden program whose variables
- * are not listed, another setting, or a temporary table. The session is then *spoiled*. It is closed, and a batch that has
- * shared it is split.
+ * are not listed, another setting, or a temporary table. The session is then *spoiled*. It is closed, and a batch that
+ * has shared it is split.
+ *
+ * On MariaDB, a check costs the server about 0.8 ms, which is more than a small transaction. The commands of a batch
+ * usually share that cost, but each transaction of a coordinator pays it alone.
  */
 import { type Connection, type ConnectionState, type RunOptions, runAll } from '../../../connections/mysql/connection.ts'
 import { type Result, rowsOf } from '../../../connections/mysql/results.ts'

@@ -12,7 +12,11 @@ import { rowChanged } from '../../../connections/postgres/errors.ts'
  * If a row is deleted while a SELECT waits for its lock, the server skips the row. It also misses a new row with the
  * same key, which is not in the statement's snapshot. So a subquery takes each lock first, and the statement fails if
  * the subquery gets no row. The subquery is in the select list, because it must run only for rows that have passed the
- * condition and the table's policies. The volatile function makes it run after the sort, so locks are taken in key order.
+ * condition and the table's policies. The volatile function makes it run after the sort, so locks are taken in key
+ * order.
+ *
+ * Every row pays about 3 µs for this check. Checking only when a row is missing would double the length of the
+ * statement.
  */
 export function selectWithoutSkipping(table: string, key: readonly string[], clauses: string, returnsRows: boolean): string {
   const isLocked = `exists (select from ${table} as u where ${key.map((column) => `u.${column} = t.${column}`).join(' and ')} for no key update)`

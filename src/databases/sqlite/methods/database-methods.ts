@@ -315,6 +315,7 @@ export class DatabaseMethods {
       : this.#insertReturning(table, head, rows, tail, returning, onConflict ?? 'fail')
   }
 
+  /** One statement for many rows would save less than 1 µs per row, and would need its own rules for duplicate keys. */
   #changeMany(table: string, key: readonly string[], rows: PackedRows, assignment: (column: string) => string): number {
     const others = nonKeyColumns(key, rows.columns, this.#name)
     if (others.length === 0) return 0

@@ -21,6 +21,8 @@ export const semicolons = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S
  * The database file is treated as corrupt only if a result code says so. If the second run yields no code, the error
  * counts as a failure of this statement alone. Overlooking corruption in this way cannot cause a corrupt page to be
  * overwritten, because SQLite refuses all further writes in a transaction that has encountered such a page.
+ *
+ * Rows are read as objects, because arrays would save only 0.5 µs per row.
  */
 export function allRows(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
   try {

@@ -6,6 +6,8 @@
  * id cannot be lost silently, which would let its command be applied twice.
  *
  * Outcomes expire by the total time that home has been open. They are deleted a few rows at a time, oldest first.
+ *
+ * A row is JSON, like every other record. A format of its own would save less than 1 µs per outcome.
  */
 import type { StoredOutcome } from '../../contract.ts'
 import { createFingerprinter } from '../../fingerprint-index.ts'
