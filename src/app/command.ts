@@ -12,7 +12,7 @@ import { checkBoolean, checkNames, checkInteger } from '../std/options/bounds.ts
 import type { Database, DatabaseHandle } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { nearestWord } from '../std/text/nearest-word.ts'
-import { type MessageHeaders, type Priority, sharedPartitions } from '../queue/contract.ts'
+import { type MessageHeaders, type Priority, sharedPartitions } from '../components/queue/contract.ts'
 import type { Optional } from '../std/options/optional-members-type.ts'
 import type { Received } from '../std/json/received-type.ts'
 import { checkOptions, describeType, refuseExtraArguments } from '../std/options/arguments.ts'
@@ -37,7 +37,6 @@ export interface Accepted<Result> {
   readonly routedCancels?: readonly RoutedCancel[] | undefined
 }
 
-/** An event that a command emits when the command is accepted. */
 export interface EmittedEvent {
   /** The topic to publish the event to. The app must declare the topic in `events`. */
   readonly topic: string
@@ -51,16 +50,31 @@ export interface EmittedEvent {
 
 export interface AcceptOptions {
   readonly emit?: readonly EmittedEvent[] | undefined
-  /**
-   * The cache keys of the query results that the command invalidates. Use this option if the keys cannot be computed
-   * from the input alone. Otherwise use the command's `invalidates` option.
-   */
+  /** The cache keys of the query results to invalidate, if they cannot be computed from the input alone. */
   readonly invalidates?: readonly string[] | undefined
-  /** The commands to send, now or later, each described by `followUp`. They are sent if and only if this command commits. */
+  /**
+   * The commands to send, now or later, each described by `followUp`.
+   *
+   * ```ts
+   * return accept(null, {
+   *   send: [followUp(charge, { order: id }), followUp(expire, { order: id }, { afterMs: 600_000 })],
+   * })
+   * ```
+   *
+   * The follow-ups are sent if and only if this command commits.
+   */
   readonly send?: FollowUps | undefined
   /**
-   * The names of the follow-ups to remove. They are removed before `send` takes effect. An unused name is ignored. A plain
-   * name reaches only this command's partition. For a follow-up with another routing value, pass `{ name, routingValue }`.
+   * The names of the follow-ups to remove.
+   *
+   * ```ts
+   * // The follow-up was sent with the option `name`.
+   * tables.orders.update(id, { state: 'paid' })
+   * return accept(null, { cancel: [`expire:${id}`] })
+   * ```
+   *
+   * The follow-ups are removed before `send` takes effect. An unused name is ignored. A plain name reaches only this command's
+   * partition. For a follow-up with another routing value, pass `{ name, routingValue }`.
    */
   readonly cancel?: readonly (string | RoutedCancel)[] | undefined
 }
@@ -77,10 +91,16 @@ export interface Rejected<Code extends string> {
 export type Decision = Accepted<unknown> | Rejected<string>
 
 /**
- * Accepts the command, so that its changes take effect. `result` is stored in the outcome as JSON.
+ * Accepts the command, so that its changes take effect.
  *
- * The events in `emit` are published after the command has committed. The app must declare their topics in `events`.
- * Throws 'option-unknown' or 'option-invalid'.
+ * ```ts
+ * if (await tables.orders.get(id)) return accept() // the result is null
+ * tables.orders.insert({ id, ...input, state: 'open' })
+ * return accept({ order: id }, { emit: [{ topic: 'order.placed', message: { id } }] })
+ * ```
+ *
+ * `result` is stored in the outcome as JSON. The events in `emit` are published after the command has committed. The app
+ * must declare their topics in `events`. Throws 'option-unknown' or 'option-invalid'.
  */
 export function accept(): Accepted<null>
 export function accept<Result>(result: Result, options?: AcceptOptions): Accepted<Result>
@@ -132,8 +152,16 @@ export const isRejection = (value: unknown): value is Rejected<string> =>
   typeof value === 'object' && value !== null && Object.hasOwn(value, rejectionMark)
 
 /**
- * Rejects a command or a query because of a business rule. Of a command, only the outcome is stored. `code` is meant for
- * programs, and `detail` is a message for people. Throws 'option-invalid'.
+ * Rejects a command or a query because of a business rule.
+ *
+ * ```ts
+ * const item = await tables.stock.get(input.sku)
+ * if (item === null) return reject('sku-unknown')
+ * if (item.units < input.units) return reject('sold-out', `Only ${item.units} are left.`)
+ * ```
+ *
+ * Of a command, only the outcome is stored. `code` is meant for programs, and `detail` is a message for people. Throws
+ * 'option-invalid'.
  */
 export function reject<Code extends string>(code: Code, detail?: string): Rejected<Code>
 export function reject(code: string, detail?: string, ...extra: unknown[]): Rejected<string> {
@@ -149,19 +177,12 @@ export function reject(code: string, detail?: string, ...extra: unknown[]): Reje
 
 /** The identity of the client that sent a command or a query. */
 export interface Identity<Caller = unknown> {
-  /**
-   * The tenant, which is the scope of ids and outcomes. An id is unique per tenant and command name, and a tenant
-   * cannot read the outcomes of another tenant.
-   */
+  /** The scope of ids and outcomes. A tenant cannot read the outcomes of another tenant. */
   readonly tenant: string
-  /**
-   * The caller data that the app's `identify` returned, parsed by the command's `caller` schema. Null if `identify`
-   * returned no caller data.
-   */
+  /** The data that the app's `identify` returned, parsed by the `caller` schema. Null if there is none. */
   readonly caller: Caller
 }
 
-/** A submitted command, as it is passed to the app's handlers. */
 export interface Submitted<Input, Caller = unknown> extends Identity<Caller> {
   readonly input: Input
   /** The command id that the caller sent (the Idempotency-Key header). It is unique per tenant and command name. */
@@ -172,10 +193,7 @@ export interface Submitted<Input, Caller = unknown> extends Identity<Caller> {
    * that the command writes. With partitions, it is unique in the app, and increases only within a partition.
    */
   readonly position: number
-  /**
-   * The time at which the command was accepted, in milliseconds since the Unix epoch. `decide()` can use this value
-   * instead of reading a clock.
-   */
+  /** When the command was accepted, in milliseconds since 1970. `decide` can use this time instead of a clock. */
   readonly acceptedAt: number
   /**
    * For a follow-up or a scheduled command, the time for which it was sent, in milliseconds since the Unix epoch. The
@@ -191,7 +209,6 @@ export interface Applied<Input, Result, Caller = unknown> extends Submitted<Inpu
 export type Handles = Readonly<Record<string, DatabaseHandle>>
 export type Databases<H extends Handles> = { readonly [K in keyof H]: Database }
 
-/** Whether the later commands with the same key continue ('skip') or are blocked ('block') after a command becomes a dead letter. */
 export type OnDeadLetter = 'skip' | 'block'
 
 export interface CommandOptions<
@@ -208,19 +225,26 @@ export interface CommandOptions<
    * request is refused with 401 or 403. Default: every caller is allowed.
    */
   readonly caller?: CallerSchema | undefined
-  /** Returns the command's ordering key, 1 to 512 bytes long. Commands with the same key are applied strictly in order. */
+  /**
+   * Returns the command's ordering key, 1 to 512 bytes long.
+   *
+   * ```ts
+   * // The orders of one product are applied in order of arrival.
+   * // The second parameter has the `tenant` and the `caller`.
+   * key: ({ sku }) => sku,
+   * ```
+   *
+   * Commands with the same key are applied strictly in order.
+   */
   readonly key: (input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string | number
   /**
    * Selects the command's partition: 'tenant' for the caller's tenant, or the name of a top-level field of the input.
    * With a field, the key must be the field's value, or begin with that value and a slash. Default: `partitionBy` of the app.
    */
   readonly partitionBy?: string | undefined
-  /** The tables that `run` reads and writes. Commands that declare only tables are batched, and `run` may be called more than once. */
+  /** The tables that `run` reads and writes. A command with only tables is batched, and `run` may be repeated. */
   readonly tables?: T | undefined
-  /**
-   * The databases on which the handlers can run arbitrary SQL. Commands that combine `databases` with `run` are
-   * executed one at a time across the whole app.
-   */
+  /** The databases for arbitrary SQL. Commands with `databases` and `run` run one at a time across the whole app. */
   readonly databases?: H | undefined
   /**
    * The tables that the command may change by SQL, triggers or cascades. Without this list, such a command
@@ -235,7 +259,7 @@ export interface CommandOptions<
    * the constraint.
    */
   readonly constraints?: Readonly<Record<string, Code>> | undefined
-  /** If true, callers cannot send the command. Only a follow-up or a schedule can. A command with `perform` is always internal. */
+  /** If true, only a follow-up or a schedule can send the command. A command with `perform` is always internal. */
   readonly internal?: boolean | undefined
   /** The timeout, the retries and the limits of `perform`. */
   readonly performOptions?: PerformOptions | undefined
@@ -246,10 +270,7 @@ export interface CommandOptions<
    * retried if a database refuses its data. Maximum: 1000. Default: 3.
    */
   readonly retries?: number | undefined
-  /**
-   * Controls the later commands with the same key after this command becomes a dead letter: 'skip' applies them, and
-   * 'block' parks them. Default: 'skip'.
-   */
+  /** What the key's later commands do after a dead letter: 'skip' applies them, and 'block' parks them. Default: 'skip'. */
   readonly onDeadLetter?: OnDeadLetter | undefined
   /**
    * What follows if the command is rejected as a follow-up or a scheduled command, where no caller sees the rejection:
@@ -267,6 +288,12 @@ export interface CommandOptions<
   readonly timeoutMs?: number | undefined
   /**
    * Returns the cache keys that this command invalidates, in the same form as the query's `key` function returns them.
+   *
+   * ```ts
+   * // The query that counts the orders returns the same text from its `key`.
+   * invalidates: ({ sku }) => [`sold:${sku}`],
+   * ```
+   *
    * The cached results are dropped before the outcome is sent. If the keys depend on what the handler decides, use
    * `accept(result, { invalidates })`.
    */
@@ -276,17 +303,51 @@ export interface CommandOptions<
 }
 
 export interface BatchHandlers<Input, H extends Handles, State, BatchDecision extends Decision, Caller = unknown> {
-  /** Reads the state that all commands in the batch need. Called once per batch. */
+  /**
+   * Reads the state that all commands in the batch need.
+   *
+   * ```ts
+   * async load(batch, { shop }) {
+   *   const skus = batch.map(({ input }) => input.sku)
+   *   const rows = await shop.selectIn<{ sku: string; units: number }>('stock', 'sku', skus)
+   *   return new Map(rows.map(({ sku, units }) => [sku, units]))
+   * },
+   * ```
+   *
+   * Called once per batch.
+   */
   readonly load: (batch: readonly Submitted<Input, Caller>[], databases: Databases<H>) => Promise<State> | State
   /**
-   * Accepts or rejects one command. Called once per command, in order. When it accepts a command, it updates `state`
-   * for the commands that follow.
+   * Accepts or rejects one command.
+   *
+   * ```ts
+   * decide(unitsBySku, { sku, units }) {
+   *   const left = (unitsBySku.get(sku) ?? 0) - units
+   *   if (left < 0) return reject('sold-out')
+   *   unitsBySku.set(sku, left)
+   *   return accept({ left })
+   * },
+   * ```
+   *
+   * Called once per command, in order. When it accepts a command, it updates `state` for the commands that follow.
    *
    * The function must be pure: no I/O, no clock and no randomness. It must not change `state` before it rejects a
    * command.
    */
   readonly decide: (state: State, input: Input, command: Submitted<Input, Caller>) => BatchDecision
-  /** Writes all changes of the batch, as sets of rows. Called once per batch, if at least one command was accepted. */
+  /**
+   * Writes all changes of the batch, as sets of rows.
+   *
+   * ```ts
+   * async save(unitsBySku, accepted, { shop }) {
+   *   const skus = new Set(accepted.map(({ input }) => input.sku))
+   *   const rows = [...skus].map((sku) => ({ sku, units: unitsBySku.get(sku) ?? 0 }))
+   *   await shop.updateMany('stock', 'sku', rows)
+   * },
+   * ```
+   *
+   * Called once per batch, if at least one command was accepted.
+   */
   readonly save: (
     state: State,
     accepted: readonly Applied<Input, ResultOf<BatchDecision>, Caller>[],
@@ -301,7 +362,18 @@ export interface RunContext<Input, H extends Handles, Caller = unknown> extends 
 }
 
 export interface RunHandler<Input, H extends Handles, RunDecision extends Decision, Caller = unknown> {
-  /** Runs one command. The command's changes are rolled back if the function rejects the command or throws. */
+  /**
+   * Runs one command.
+   *
+   * ```ts
+   * async run({ input: { sku, units }, databases: { shop } }) {
+   *   await shop.sql`update stock set units = units + ${units} where sku = ${sku}`
+   *   return accept()
+   * },
+   * ```
+   *
+   * The command's changes are rolled back if the function rejects the command or throws.
+   */
   readonly run: (context: RunContext<Input, H, Caller>) => Promise<RunDecision> | RunDecision
 }
 
@@ -313,7 +385,7 @@ export interface TableContext<Input, H extends Handles, T extends Tables, Caller
 export type ResultOf<MaybeAccepted> = MaybeAccepted extends Accepted<infer Result> ? Result : never
 export type CodeOf<MaybeRejected> = MaybeRejected extends Rejected<infer Code> ? Code : never
 
-/** A command definition that can be registered in an app. The type parameters describe the command's input, result and rejection codes. */
+/** A command definition that can be registered in an app. */
 export interface Command<Name extends string = string, Input = never, Output = unknown, Result = unknown, Code extends string = string> {
   readonly kind: 'command'
   readonly name: Name
@@ -324,10 +396,7 @@ export interface Command<Name extends string = string, Input = never, Output = u
   readonly handlesPerformFailure?: boolean | undefined
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result; readonly code: Code }
-  /**
-   * Never set at run time. With this property declared, the compiler's error points to `kind` when a command is listed
-   * among the queries.
-   */
+  /** Never set. It makes the compiler's error point to `kind` when a command is listed among the queries. */
   readonly definition?: unknown
 }
 
@@ -337,23 +406,19 @@ export interface InternalCommand<Performed = unknown> {
   readonly internalTypes: { readonly performed: Performed }
 }
 
-/** Returns true if only the app itself can send the command. */
 export const isInternal = ({ options, perform }: AnyCommand): boolean => options.internal === true || perform !== undefined
 
-/** Returns the names of the commands that callers can send. */
 export const publicNamesOf = (commands: ReadonlyMap<string, AnyCommand>): string[] =>
   [...commands.values()].filter((command) => !isInternal(command)).map(({ name }) => name)
 
-/** A command with any input, result and rejection code types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a command are forgotten
 export type AnyCommand = Command<string, any, any, any, any>
 
 const namePattern = /^[a-z][a-z0-9]*(?:[._-][a-z0-9]+)*$/
 
-/** Returns true if `name` is a valid name for a command, a query or an app. */
+/** The rule applies to the names of commands, queries and apps. */
 export const isName = (name: string): boolean => name.length <= 64 && namePattern.test(name)
 
-/** Creates the 'command-unknown' error for a command name that is not in `known`. The message suggests a similar name if there is one. */
 export function unknownCommand(name: string, known: readonly string[]): HeadraceError {
   const suggestion = nearestWord(name, known)
   return new HeadraceError(
@@ -391,9 +456,33 @@ type PerformedContext<Performed> =
     : unknown
 
 /**
- * Defines a command, either with `run` or with `load`, `decide` and `save`.
+ * Defines a command, which is one kind of write.
  *
- * Throws 'app-invalid' if the definition is incomplete.
+ * ```ts
+ * const buy = command('order.buy', {
+ *   input: z.object({ sku: z.string(), units: z.int().positive() }),
+ *   key: ({ sku }) => sku, // commands with the same key are applied in order
+ *   tables: { stock },
+ *   async run({ input: { sku, units }, tables: { stock } }) {
+ *     const item = await stock.get(sku)
+ *     if (item === null || item.units < units) return reject('sold-out')
+ *     stock.add(sku, { units: -units })
+ *     return accept({ left: item.units - units })
+ *   },
+ * })
+ * ```
+ *
+ * Don't write the type parameters. They are all inferred: the input from its schema, and the result and the rejection
+ * codes from what the handler returns.
+ *
+ * A command has `input`, `key`, and one of these forms:
+ *
+ * - `run` with `tables`, which is the usual form. Headrace batches the reads and writes.
+ * - `run` with `databases`, for any SQL or an ORM. These commands run one at a time in the whole app.
+ * - `load`, `decide` and `save` with `databases`, to batch SQL by hand.
+ *
+ * The name has up to 64 lower-case letters and digits, with dots, dashes or underscores between them. Throws
+ * 'app-invalid' if the definition is incomplete, and 'option-unknown' or 'option-invalid' for a bad option.
  */
 export function command<
   const Name extends string,
@@ -413,20 +502,38 @@ export function command<
   definition: CommandOptions<Schema, H, CallerSchema, Code, T> & {
     readonly internal?: Internal | undefined
     /**
-     * Calls an outside service before `run`, outside of any batch. The call may be repeated, always with the same `id`.
-     * Write `perform` above `run`, so that TypeScript can infer the type of `performed`.
+     * Calls an outside service before `run`, outside of any batch.
+     *
+     * ```ts
+     * async perform({ id, input, signal }) {
+     *   const headers = { 'idempotency-key': id }
+     *   const body = JSON.stringify(input)
+     *   const response = await fetch(paymentsUrl, { method: 'POST', headers, body, signal })
+     *   if (response.status === 402) return { paid: false }
+     *   if (!response.ok) throw new Error(await response.text()) // the call is retried
+     *   return { paid: true }
+     * },
+     * run({ input, performed, tables: { orders } }) {
+     *   orders.update(input.order, { state: performed.paid ? 'paid' : 'unpaid' })
+     *   return accept()
+     * },
+     * ```
+     *
+     * The call may be repeated, always with the same `id`. Write `perform` above `run`, so that TypeScript can infer
+     * the type of `performed`.
      */
     readonly perform?: Perform<StandardSchemaV1.InferOutput<Schema>, Performed, StandardSchemaV1.InferOutput<CallerSchema>> | undefined
     /**
      * Runs once in place of `run` when `perform` has used its attempts or has given up, and follows the rules of `run`.
-     * The service may have done the work nevertheless. Without this handler, the command becomes a dead letter.
      *
      * ```ts
-     * onPerformFailed({ input, error, tables }) {
-     *   tables.orders.update(input.order, { state: 'unpaid', reason: error.message })
-     *   return accept()
-     * }
+     * onPerformFailed({ input, error, tables: { orders } }) {
+     *   orders.update(input.order, { state: 'unpaid' })
+     *   return accept({ reason: error.message })
+     * },
      * ```
+     *
+     * The service may have done the work nevertheless. Without this handler, the command becomes a dead letter.
      */
     readonly onPerformFailed?:
       | ((
@@ -440,7 +547,22 @@ export function command<
           readonly run?: undefined
         })
       | {
-          /** Runs one command. Its writes take effect only if it returns `accept()`. */
+          /**
+           * Runs one command.
+           *
+           * ```ts
+           * async run({ id, input, tables: { stock, orders } }) {
+           *   const item = await stock.get(input.sku)
+           *   if (item === null || item.units < input.units) return reject('sold-out')
+           *   stock.add(input.sku, { units: -input.units })
+           *   orders.insert({ id, ...input, state: 'open' })
+           *   return accept({ order: id })
+           * },
+           * ```
+           *
+           * Its writes take effect only if it returns `accept()`. The function may be called several times, so it must
+           * have no effect outside its tables and databases. To call a service, send a follow-up that has `perform`.
+           */
           readonly run: (
             context: TableContext<StandardSchemaV1.InferOutput<Schema>, H, T, StandardSchemaV1.InferOutput<CallerSchema>> &
               PerformedContext<Performed>,
@@ -596,13 +718,11 @@ function checkConstraints(name: string, constraints: unknown): void {
   )
 }
 
-/** Throws 'app-invalid' if the `caller` option is set but is not a Standard Schema. */
 export function checkCaller(owner: string, schema: StandardSchemaV1 | undefined): void {
   if (schema === undefined || typeof schema?.['~standard']?.validate === 'function') return
   throw new HeadraceError('app-invalid', `The caller of ${owner} must be a Standard Schema, such as z.object({ … }).`)
 }
 
-/** Throws 'app-invalid' if a value in `databases` is not a database handle. */
 export function checkDatabases(owner: string, databases: Handles | undefined): void {
   if (databases === undefined) return
   for (const [name, handle] of Object.entries(databases)) {
@@ -614,7 +734,6 @@ export function checkDatabases(owner: string, databases: Handles | undefined): v
   }
 }
 
-/** The largest allowed value of a command's `retries` option. */
 const retriesMax = 1_000
 
 const commandOptionNames = [

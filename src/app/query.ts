@@ -5,9 +5,9 @@ import type { DatabaseHandle, ReadDatabase } from '../databases/contract.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkCaller, checkDatabases, checkName, type Handles, type Identity } from './command.ts'
 import { limitTable } from './options.ts'
-import type { QueryResult } from './query-result.ts'
 import { checkPartitionBy } from './routing.ts'
 import { checkTables, type TableReaders, type Tables } from './table.ts'
+import type { QueryResult } from './query-result.ts'
 
 export interface QueryDefinition<
   Schema extends StandardSchemaV1,
@@ -46,14 +46,20 @@ export interface QueryDefinition<
    */
   readonly live?: boolean | 'public' | undefined
   /**
-   * Returns the cache key for the result of a query with SQL. Without `live` or `key`, the result is not cached, and cannot
-   * be watched.
+   * Returns the cache key for the result of a query with SQL.
+   *
+   * ```ts
+   * // The command that adds an order returns the same text from its `invalidates`.
+   * key: ({ sku }) => `sold:${sku}`,
+   * ```
+   *
+   * Without `live` or `key`, the result is not cached, and cannot be watched.
    *
    * A key has 1 to 512 bytes. Several queries may use the same key, and each has its own result. If a command lists the
    * key in `invalidates`, all of these results are dropped before the command's outcome is sent.
    *
-   * All callers of this query with the same key get the same result. If `load` depends on the caller's identity, the key
-   * must include that identity, which is the second parameter.
+   * All callers of this query with the same key get the same result. If `load` depends on the caller's identity, the
+   * key must include that identity, which is the second parameter.
    */
   readonly key?:
     | ((input: StandardSchemaV1.InferOutput<Schema>, from: Identity<StandardSchemaV1.InferOutput<CallerSchema>>) => string)
@@ -69,7 +75,16 @@ export interface QueryDefinition<
   readonly summary?: string | undefined
   /** The query's timeout, in milliseconds. Default: the app's `queryTimeoutMs`. */
   readonly timeoutMs?: number | undefined
-  /** Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`. */
+  /**
+   * Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`.
+   *
+   * ```ts
+   * async load({ sku }, { shop }) {
+   *   const [row] = await shop.sql<{ sold: number }>`select count(*) as sold from orders where sku = ${sku}`
+   *   return row?.sold ?? 0
+   * },
+   * ```
+   */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     databases: { readonly [K in keyof H]: ReadDatabase },
@@ -88,7 +103,18 @@ export interface TableQueryDefinition<
 > extends Omit<QueryDefinition<Schema, H, Result, CallerSchema>, 'load'> {
   readonly tables?: T | undefined
   readonly live?: Live | undefined
-  /** Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`. */
+  /**
+   * Reads the query's result, which must be plain data that JSON can represent, or returns `reject(code, detail)`.
+   *
+   * ```ts
+   * async load({ sku }, { stock }) {
+   *   const item = await stock.get(sku)
+   *   return item === null ? reject('sku-unknown') : { left: item.units }
+   * },
+   * ```
+   *
+   * The third parameter has the `tenant` and the `caller`, unless `live` is 'public'.
+   */
   readonly load: (
     input: StandardSchemaV1.InferOutput<Schema>,
     sources: { readonly [K in keyof H]: ReadDatabase } & ([keyof T] extends [never] ? unknown : TableReaders<T>),
@@ -102,10 +128,7 @@ export interface Query<Name extends string = string, Input = never, Output = unk
   readonly definition: QueryDefinition<StandardSchemaV1<Input, Output>, Handles, unknown>
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly input: Input; readonly output: Output; readonly result: Result }
-  /**
-   * Never set at run time. With these properties declared, the compiler's error points to `kind` when a query is listed
-   * among the commands.
-   */
+  /** Never set. They make the compiler's error point to `kind` when a query is listed among the commands. */
   readonly options?: unknown
   readonly handlers?: unknown
 }
@@ -116,7 +139,6 @@ export interface InternalQuery {
   readonly internalTypes: unknown
 }
 
-/** A query with any input and result types. */
 // biome-ignore lint/suspicious/noExplicitAny: the one place where the types of a query are forgotten
 export type AnyQuery = Query<string, any, any, any>
 
@@ -125,12 +147,28 @@ export const isLive = ({ definition: { live = false } }: Pick<AnyQuery, 'definit
 /** Only a cached query can be watched. */
 export const isCached = (query: Pick<AnyQuery, 'definition'>): boolean => query.definition.key !== undefined || isLive(query)
 
-/** The TTL of a cached result if the query sets no `ttlMs`, in milliseconds. It equals the cache's default TTL. */
+/** Equals the cache's default TTL. */
 export const resultTtlMsDefault = 60_000
-/** The maximum TTL of a cached result, in milliseconds: one year. */
 const ttlMsMax = 365 * 86_400_000
 
-/** Defines a query. Throws 'app-invalid' if the definition is incomplete. */
+/**
+ * Defines a query, which is one kind of read.
+ *
+ * ```ts
+ * const left = query('stock.left', {
+ *   input: z.object({ sku: z.string() }),
+ *   tables: { stock },
+ *   live: 'public', // cached until a command changes the row, and clients can watch it
+ *   async load({ sku }, { stock }) {
+ *     const item = await stock.get(sku)
+ *     return item?.units ?? 0
+ *   },
+ * })
+ * ```
+ *
+ * All type parameters are inferred. Throws 'app-invalid' if the definition is incomplete, and 'option-unknown' or
+ * 'option-invalid' for a bad option.
+ */
 export function query<
   const Name extends string,
   Schema extends StandardSchemaV1,

@@ -1,5 +1,5 @@
 /** Defines `createClient`, which returns an object whose methods send an app's commands and queries to its nodes over HTTP. */
-import type { App } from '../app/contract.ts'
+import type { App } from '../process/app-contract.ts'
 import { findUnknownName, unknownNameMessage } from '../std/options/option-names.ts'
 import { fieldOf } from '../std/errors/thrown-values.ts'
 import { type Call, checkUrlLength, sendCommand, sendQuery, waitAbortedError } from './send-and-wait.ts'
@@ -9,7 +9,7 @@ import { normalizeHeaders, mergeHeaders } from './header-fields.ts'
 import { checkedId, newId } from './ids.ts'
 import { Deadline } from './deadline.ts'
 import { parametersOf } from './query-parameters.ts'
-import { NodeSelector, platformClock } from './node-selection.ts'
+import { NodeSelector, platformClock } from './node-selector.ts'
 import { platformFetch, streamingFetch } from './platform-fetch.ts'
 import { RetryLoop } from './retry-loop.ts'
 import { SharedStreams } from './shared-streams.ts'
@@ -23,8 +23,13 @@ export interface ClientOptions {
    */
   readonly urls: string | readonly string[]
   /**
-   * Headers to send with every call, such as `authorization`, or a function that returns them. The function is called
-   * before each call, and its run time counts toward that call's timeout.
+   * Headers to send with every call, such as `authorization`, or a function that returns them.
+   *
+   * ```ts
+   * headers: async () => ({ authorization: `Bearer ${await getAccessToken()}` }),
+   * ```
+   *
+   * The function is called before each call, and its run time counts toward that call's timeout.
    */
   readonly headers?: HeadersOption | undefined
   /** The timeout for a call including all its retries, in milliseconds. Default: 30,000. */
@@ -45,8 +50,15 @@ const timeoutMsMax = 2 ** 31 - 1
 /**
  * Creates a client for an app.
  *
- * For typed inputs, results and rejection codes, import `app` as a type and call `createClient<typeof app>`. The client
- * loads none of the app's code.
+ * ```ts
+ * const client = createClient<typeof app>({ urls: 'http://localhost:8080' })
+ *
+ * const outcome = await client.order.buy({ sku: 'tea', buyer: 'ann', units: 2 })
+ * if (outcome.status === 'rejected') console.log(outcome.code) // sold-out
+ * console.log(await client.query.stock.left({ sku: 'tea' }))
+ * ```
+ *
+ * For typed inputs, results and rejection codes, import `app` as a type. The client loads none of the app's code.
  *
  * Throws 'option-invalid' or 'option-unknown'.
  */
@@ -128,10 +140,7 @@ export function watchRequestOf(query: object, input: unknown, options: WatchOpti
   )
 }
 
-/**
- * Returns a copy of the request `call`, with the headers from `getHeaders`, and with its timeout reduced by the time
- * spent waiting for them. Throws 'request-timeout', 'wait-aborted', or the error that `getHeaders` throws.
- */
+/** The wait counts toward the call's timeout. Throws 'request-timeout', 'wait-aborted', or the error of `getHeaders`. */
 async function withResolvedHeaders(
   getHeaders: () => GivenHeaders | Promise<GivenHeaders>,
   call: Omit<Call, 'headers'>,
@@ -160,13 +169,10 @@ function isThenable(fields: GivenHeaders | Promise<GivenHeaders>): fields is Pro
 
 type Send = (name: string, input: unknown, options?: WithAnyHeaders<CallOptions>) => Promise<unknown>
 
-/**
- * Matches one dot-separated segment of a command or query name. The client's `Proxy` object turns such property names
- * into calls. It ignores other property names, such as `toJSON`, because the runtime and tools look them up.
- */
+/** One dot-separated segment of a name. The proxy ignores other properties, such as `toJSON`, which runtimes look up. */
 const nameSegmentPattern = /^[a-z0-9_-]+$/
 
-/** Creates a proxy that turns property paths into names. For example, `calls.order.buy(input)` sends 'order.buy'. */
+/** Turns property paths into names, so that `calls.order.buy(input)` sends 'order.buy'. */
 function createCallProxy(send: Send, prepareWatch: PrepareWatch | null, name: string, children = new Map<string, unknown>()): unknown {
   const call = (input: unknown, options?: WithAnyHeaders<CallOptions>): Promise<unknown> => send(name, input, options)
   const proxy = new Proxy(call, {

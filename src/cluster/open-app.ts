@@ -7,27 +7,28 @@ import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { LastBatchStore, NodeIdentity } from '../home/cluster-contract.ts'
 import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
-import { createIndexAdvisor } from '../owner/costs/index-advice.ts'
+import { createIndexAdvisor } from '../operate/costs/index-advice.ts'
 import { openReaders } from '../home/open-query-readers.ts'
-import { componentOperations } from '../link/component-attention.ts'
+import { componentOperations } from '../operate/attention/component-attention.ts'
 import type { Link, NodeStatus, Operations, OwnerStatus, QueryLoader } from '../link/contract.ts'
 import type { LinkServerOptions } from '../link/server.ts'
-import { checkConnectionLimits } from '../owner/health/connection-limits.ts'
-import { databasesOperation } from '../owner/health/database-probes.ts'
+import { checkConnectionLimits } from '../operate/doctor/connection-limits.ts'
+import { databasesOperation } from '../operate/doctor/database-probes.ts'
 import { Authenticator } from '../owner/authenticator.ts'
-import { checkSchedules } from '../owner/follow-ups/schedules.ts'
+import { checkSchedules } from '../owner/follow-ups/app-schedules.ts'
 import { homeOptions, type OpenOwnerOptions, openOwner } from '../owner/open.ts'
-import { Queries } from '../owner/queries/query-service.ts'
+import { QueryService } from '../owner/queries/query-service.ts'
 import { trackCachedLoads } from '../owner/queries/cached-loads.ts'
 import { checkDeclaredTables, declaredTables } from '../owner/tables/schemas.ts'
 import { singleFlight } from '../std/async/single-flight.ts'
 import { runWarmUps } from '../std/async/warm-ups.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { CacheFreshness } from './cache-freshness.ts'
 import { NodeLink } from './node-link.ts'
 import { type NodeUrls, urlsOf } from './node-status.ts'
-import type { OwnershipDependencies } from './ownership.ts'
+import type { OwnershipDependencies } from './ownership-controller.ts'
+import { OwnerMonitor } from '../operate/owner-monitor.ts'
 
 export interface OpenAppOptions
   extends Pick<
@@ -53,10 +54,7 @@ export interface OpenAppOptions
   /** Wraps the function that opens home, for example to retry while its file is in use, or to observe commits in tests. */
   readonly wrapOpenHome?: ((open: OpenHome) => OpenHome) | undefined
   readonly nodeIdentity: NodeIdentity
-  /**
-   * Stores the number of the last batch that this node knows of, across restarts of the owner process. Present only if
-   * that process can be restarted.
-   */
+  /** Keeps the last known batch across restarts of the owner process. Present only if that process can be restarted. */
   readonly lastBatchStore?: LastBatchStore
   /** The version of Headrace. */
   readonly version: string
@@ -67,18 +65,17 @@ export interface OpenAppOptions
 export interface RunningApp extends Link {
   status(): Promise<OwnerStatus>
   stop(): Promise<void>
-  /** Sends the buffered responses to other nodes. */
   flush?(): void
 }
 
 /**
- * If an app's `outcomesMax` is below this value and unchanged since home imported the data of version 0.1.0, the
- * current default replaces it. A setting of at least this value is always honored. This value was the default of an
- * earlier release, so a home may have recorded it even though its app never set the option.
+ * A lower `outcomesMax` that is unchanged since home imported the data of 0.1.0 is replaced by the current default.
+ * This value was the default of an earlier release, so a home may have recorded it although its app never set the
+ * option.
  */
 const alwaysHonoredOutcomesMin = 50_000_000
 
-/** Opens the app. Throws home's error if home cannot be opened. */
+/** Throws home's error if home cannot be opened. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
   const { outcomesMax } = definition.options
@@ -95,20 +92,18 @@ export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
     definition: { ...definition, home, options: isLegacyLimit ? withDefaultOutcomesMax(definition) : definition.options },
   })
   const { room: capacityNotice } = await app.describe()
-  if (capacityNotice !== undefined && options.previousOwner === null)
-    publish('headrace:notice', () => ({ app: definition.name, level: 'info', message: capacityNotice, details: { check: 'room' } }))
+  if (capacityNotice !== undefined && options.previousOwner === null) notify(definition.name, 'info', capacityNotice, { check: 'room' })
   return app
 }
 
 /**
- * Replaces `outcomesMax` with its default and logs a warning. In the first release, reaching `outcomesMax` deleted the
- * oldest outcomes, whereas this release refuses new commands. An app that still has its value from the first release
- * must not stop accepting commands because of it.
+ * In the first release, reaching `outcomesMax` deleted the oldest outcomes, whereas this release refuses new commands.
+ * An app that still has its value from the first release must not stop accepting commands because of it.
  */
 function withDefaultOutcomesMax({ name: app, options }: Definition): Definition['options'] {
   const outcomesMax = limitTable.outcomesMax.default
   const message = `outcomesMax is ${options.outcomesMax}, a value from the release that deleted the oldest ids at this limit. Ids are no longer deleted early, so ${outcomesMax} applies instead. Remove the option, or set a different value. At that value, new commands are refused.`
-  publish('headrace:notice', () => ({ app, level: 'warn', message }))
+  notify(app, 'warn', message)
   return { ...options, outcomesMax }
 }
 
@@ -141,6 +136,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     open: () => openReaders({ dataDir: options.dataDir, databases, statementTimeoutMs: definition.options.statementTimeoutMs }),
   })
   const findMissingIndexes = async () => (await Promise.all([commandIndexFindings(), opened?.indexFindings?.() ?? []])).flat()
+  const observe: OpenOwnerOptions['observe'] = (owner) => new OwnerMonitor(owner, findMissingIndexes)
   let link: RunningApp | undefined
   const probeDatabases = databasesOperation(databases)
   const countNodes = async () => (await link?.operations.nodes())?.filter(({ state }) => state !== 'gone').length ?? 1
@@ -155,10 +151,10 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
       ...ownerOptions,
       definition,
       authenticator,
-      findMissingIndexes,
+      observe,
       hasOtherNodes: options.edges?.mayResend ?? false,
       openHome: wrapOpenHome?.(openHome) ?? openHome,
-      openQueries: async () => new Queries(definition, await openLoader()),
+      openQueries: async () => new QueryService(definition, await openLoader()),
       services: { ...services, ...singleNodeOperations(nodeName, version) },
     })
     options.stopDeadline?.onBegin(() => owner.performs.windDown())
@@ -170,12 +166,12 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
     throw error
   })
   const load: QueryLoader['load'] = (message, timeoutMs) => loader.load({ ...message, silences: home.timeoutCount }, timeoutMs)
-  const queries: Queries = new Queries(definition, { load }, () => freshness.refresh(queries))
+  const queries: QueryService = new QueryService(definition, { load }, () => freshness.refresh(queries))
   link = await NodeLink.open({
     ...ownerOptions,
     definition,
     authenticator,
-    findMissingIndexes,
+    observe,
     services,
     name: nodeName,
     home,
@@ -190,10 +186,7 @@ export async function openOnHome(options: OpenAppOptions, checksTables = options
   return link
 }
 
-/**
- * Checks the declared tables when a node starts, and throws 'table-invalid' on a mismatch. A restarted owner skips the
- * check, so that only the commands that use an invalid table fail.
- */
+/** Throws 'table-invalid' on a mismatch. A restarted owner skips the check, so that only the commands that use the table fail. */
 export async function checkTables({ definition, dataDir }: Pick<OpenAppOptions, 'definition' | 'dataDir'>): Promise<void> {
   if (declaredTables(definition).length === 0) return
   const readers = await openReaders({ dataDir, databases: definition.databases, statementTimeoutMs: definition.options.statementTimeoutMs })
@@ -204,7 +197,7 @@ export async function checkTables({ definition, dataDir }: Pick<OpenAppOptions, 
   }
 }
 
-/** Implements the node operations for a file-based home, which always has exactly one node. */
+/** A home in a file always has exactly one node. */
 export function singleNodeOperations(name: string, version: string): Pick<Operations, 'nodes' | 'drain' | 'reached'> {
   let urls: NodeUrls = { url: null }
   const self = (): NodeStatus => ({ name, ...urls, state: 'ready', owner: true, epoch: null, lag: 0, version, silentMs: 0 })

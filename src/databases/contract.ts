@@ -7,18 +7,17 @@
  * works. A table in another schema is written as `billing.Invoice`.
  *
  * Two values are the same key if they are equal under the column's type and collation. The result is as if the rows
- * were applied one at a time, in the given order. `test-support/key-conformance.ts` tests both rules.
+ * were applied one at a time, in the given order. `test/support/databases/key-conformance.ts` tests both rules.
  */
-export type SqlValue = string | number | bigint | boolean | null | Uint8Array | Date
+import type { Row, SqlValue } from '../std/sql-values.ts'
+
+export type { Row, SqlValue }
 
 /**
  * A value that can be bound in the `sql` template. Use an array as in `in (${ids})`. On PostgreSQL, an array also works
  * in `any(${ids})` and `${tags}::text[]`.
  */
 export type SqlParameter = SqlValue | readonly SqlValue[]
-
-/** A row, keyed by column name. Integers beyond 2^53 are returned as bigint, and blobs as Uint8Array. */
-export type Row = Readonly<Record<string, SqlValue>>
 
 /** The constraint for row types. Unlike `Row`, it also accepts an interface, which TypeScript does not consider assignable to `Row`. */
 export type RowOf<R> = { readonly [Column in keyof R]: SqlValue }
@@ -61,7 +60,7 @@ export interface InsertOptions {
 }
 
 export interface UpsertOptions {
-  /** The columns whose values are added to the values of an existing row, instead of replacing them. */
+  /** The columns whose values are added to those of an existing row, instead of replacing them. */
   readonly add?: readonly string[] | undefined
   /** The columns that are written only when a new row is inserted, such as `created_at`. Primary key columns are always insert-only. */
   readonly insertOnly?: readonly string[] | undefined
@@ -83,8 +82,13 @@ type Returned<R, Rows> = unknown extends R ? R : Rows
 /** The read-only database methods, which queries can use. */
 export interface ReadDatabase {
   /**
-   * Runs one SQL statement and returns its rows. Values are bound as parameters, and are never inserted into the SQL
-   * text.
+   * Runs one SQL statement and returns its rows.
+   *
+   * ```ts
+   * const [item] = await databases.shop.sql<{ units: number }>`select units from stock where sku = ${input.sku}`
+   * ```
+   *
+   * Values are bound as parameters, and are never inserted into the SQL text.
    *
    * Do not specify the type parameter `Values`. It exists so that an implementation that does not support arrays still
    * compiles.
@@ -94,12 +98,23 @@ export interface ReadDatabase {
     text: TemplateStringsArray,
     ...values: NoInfer<Values>
   ): Promise<R[]>
-  /** Runs a statement from a query builder, and returns its rows. */
+  /**
+   * Runs a statement from a query builder, and returns its rows.
+   *
+   * ```ts
+   * const rows = await databases.shop.run({ sql: 'select units from stock where sku = ?', params: ['tea'] })
+   * ```
+   */
   run<R extends RowOf<R> = Row>(query: CompiledQuery): Promise<R[]>
   /**
-   * Returns the rows whose `column` has one of `values`, in no particular order. Duplicate values count once. For a
-   * composite key, each value is an array:
-   *   selectIn('member', ['room', 'user'], [['a', 1], ['a', 2]])
+   * Returns the rows whose `column` has one of `values`, in no particular order.
+   *
+   * ```ts
+   * const items = await databases.shop.selectIn<{ sku: string; units: number }>('stock', 'sku', ['tea', 'cup'])
+   * const members = await databases.shop.selectIn('member', ['room', 'user'], [['a', 1], ['a', 2]])
+   * ```
+   *
+   * Duplicate values count once. For a composite key, each value is an array.
    */
   selectIn<R extends RowOf<R> = Row>(
     table: string,
@@ -111,31 +126,69 @@ export interface ReadDatabase {
 
 /** Reads and writes a database inside the transaction of a batch. By default, the write methods return the number of changed rows. */
 export interface Database extends ReadDatabase {
-  /** Inserts rows, and returns the `returning` columns of each row, such as an id that the database generated. */
+  /**
+   * Inserts rows, and returns the `returning` columns of each row, such as an id that the database generated.
+   *
+   * ```ts
+   * const rows = [{ buyer: 'ann', cents: 500 }]
+   * const [invoice] = await databases.shop.insertMany<{ id: number }>('invoice', rows, { returning: ['id'] })
+   * ```
+   */
   insertMany<R extends RowOf<R> = Row>(
     table: string,
     rows: readonly Row[],
     options: ReturningOptions<R> & { readonly onConflict?: 'fail' | undefined },
   ): Promise<Returned<R, R[]>>
   /**
-   * Inserts rows, and returns the `returning` columns of each row. Returns null for a row that was skipped because of
-   * `onConflict: 'ignore'`.
+   * Inserts rows, and returns the `returning` columns of each row.
+   *
+   * ```ts
+   * const rows = [{ sku: 'tea', units: 100 }]
+   * const [added] = await databases.shop.insertMany('stock', rows, { onConflict: 'ignore', returning: ['sku'] })
+   * ```
+   *
+   * Returns null for a row that was skipped because of `onConflict: 'ignore'`.
    */
   insertMany<R extends RowOf<R> = Row>(
     table: string,
     rows: readonly Row[],
     options: ReturningOptions<R> & InsertOptions,
   ): Promise<Returned<R, (R | null)[]>>
-  /** Inserts rows, and returns the number of inserted rows. All rows must have the same columns. */
+  /**
+   * Inserts rows, and returns the number of inserted rows.
+   *
+   * ```ts
+   * await databases.shop.insertMany('stock', [{ sku: 'tea', units: 100 }, { sku: 'cup', units: 20 }])
+   * ```
+   *
+   * All rows must have the same columns.
+   */
   insertMany<_R extends RowOf<_R> = Row>(table: string, rows: readonly Row[], options?: InsertOptions): Promise<number>
-  /** Finds each row by its `key` columns, and sets its other columns to the given values. */
+  /**
+   * Finds each row by its `key` columns, and sets its other columns to the given values.
+   *
+   * ```ts
+   * await databases.shop.updateMany('orders', 'id', [{ id: 'a', state: 'paid' }, { id: 'b', state: 'unpaid' }])
+   * ```
+   */
   updateMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
   /**
-   * Finds each row by its `key` columns, and adds the given values to its other columns. For example,
-   * `{ sku: 'a', left: -3 }` subtracts 3 from `left`.
+   * Finds each row by its `key` columns, and adds the given values to its other columns.
+   *
+   * ```ts
+   * // Subtracts 3 from the units of tea.
+   * await databases.shop.addMany('stock', 'sku', [{ sku: 'tea', units: -3 }])
+   * ```
    */
   addMany(table: string, key: string | readonly string[], rows: readonly Row[]): Promise<number>
-  /** Upserts rows, and returns the `returning` columns of each inserted or updated row. */
+  /**
+   * Upserts rows, and returns the `returning` columns of each inserted or updated row.
+   *
+   * ```ts
+   * const rows = [{ sku: 'tea', units: 10 }]
+   * const [item] = await databases.shop.upsertMany('stock', 'sku', rows, { add: ['units'], returning: ['units'] })
+   * ```
+   */
   upsertMany<R extends RowOf<R> = Row>(
     table: string,
     key: string | readonly string[],
@@ -143,8 +196,13 @@ export interface Database extends ReadDatabase {
     options: ReturningOptions<R> & UpsertOptions,
   ): Promise<Returned<R, R[]>>
   /**
-   * Inserts each row, or updates the other columns if a row with the same `key` exists. `key` must be a unique key,
-   * which may be a partial index. An existing row keeps its primary key.
+   * Inserts each row, or updates the other columns if a row with the same `key` exists.
+   *
+   * ```ts
+   * await databases.shop.upsertMany('stock', 'sku', [{ sku: 'tea', units: 100 }])
+   * ```
+   *
+   * `key` must be a unique key, which may be a partial index. An existing row keeps its primary key.
    */
   upsertMany<_R extends RowOf<_R> = Row>(
     table: string,
@@ -152,7 +210,15 @@ export interface Database extends ReadDatabase {
     rows: readonly Row[],
     options?: UpsertOptions,
   ): Promise<number>
-  /** Deletes the rows whose `column` has one of `values`. For a composite key, each value is an array, as in `selectIn`. */
+  /**
+   * Deletes the rows whose `column` has one of `values`.
+   *
+   * ```ts
+   * const deleted = await databases.shop.deleteIn('stock', 'sku', ['tea', 'cup'])
+   * ```
+   *
+   * For a composite key, each value is an array, as in `selectIn`.
+   */
   deleteIn(
     table: string,
     column: string | readonly string[],

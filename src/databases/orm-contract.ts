@@ -1,5 +1,5 @@
 /**
- * Defines how the ORM clients in `src/orm` send statements to an engine. An ORM's statement is a call of `run` with an
+ * Defines how the ORM clients in `src/app/orm` send statements to an engine. An ORM's statement is a call of `run` with an
  * additional `orm` field, so it is ordered, tracked and refused like every other call. The engine passes the result to
  * `receive` in the form that its driver provides, and `run` resolves with no rows.
  */
@@ -56,7 +56,7 @@ export interface OrmOptions<Engine extends OrmEngine = OrmEngine> {
   readonly failure?: HeadraceError | undefined
 }
 
-/** For each database object that an ORM client uses, `inner` is the ORM's open transaction. See `orm/transaction-levels.ts`. */
+/** For each database object that an ORM client uses, `inner` is the ORM's open transaction. See `orm/transaction-level.ts`. */
 export const ormTopLevels = new WeakMap<ReadDatabase, { readonly inner: object | null }>()
 
 /** The argument of `run` for a statement of an ORM. */

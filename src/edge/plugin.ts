@@ -1,9 +1,6 @@
 /**
  * A Fastify plugin that adds an app's routes to the user's existing server.
  *
- *   await fastify.register(headrace, { app, prefix: '/hr' })
- *   await fastify.register(headrace, { app: './app.ts', prefix: '/hr' })
- *
  * If `app` is an object, the app runs in the server's process, and the plugin neither starts nor stops it. A handler
  * that hangs blocks the whole server. With SQLite, every commit blocks the event loop for one fsync.
  *
@@ -22,7 +19,7 @@
  */
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
 import fastifyPlugin from 'fastify-plugin'
-import type { App } from '../app/contract.ts'
+import type { App } from '../process/app-contract.ts'
 import { detach } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
@@ -32,7 +29,7 @@ import { escapeForDisplay } from '../std/text/escape.ts'
 import { onListening } from './server/address.ts'
 import { createIdleSweeper } from './server/connections.ts'
 import { checkConsoleOptions, type ConsoleOptions, registerConsoleBesideCallers } from './console/options.ts'
-import type { ServedApp } from './contract.ts'
+import type { ServedApp } from '../process/served-app-contract.ts'
 import type { Edge } from './edge.ts'
 import { checkOperationsOptions, openOperatorPort, type OperationsOptions } from './server/operator-port.ts'
 import { type EdgeLimits, type EdgeOptions, resolveEdgeOptions } from './options.ts'
@@ -67,8 +64,7 @@ const register: FastifyPluginAsync<HeadraceOptions> = async (fastify, { app, pre
   try {
     await mount(fastify, { served, lifetime, limits, prefix, operations, console })
   } catch (error) {
-    // Release the app here, because a server that failed to start is never closed. The app's child processes would otherwise keep
-    // this process alive.
+    // A server that failed to start is never closed, and the app's child processes would keep this process alive.
     await release()
     throw error
   }
@@ -99,8 +95,7 @@ async function mount(
     notFound: hasOwnPrefix,
   })
   registerConsoleBesideCallers(fastify, edge, console, operations, { isUsersServer: true })
-  // Start the app in the background, because recovery may take longer than Fastify's plugin timeout. Until the app has started,
-  // the routes respond with 503, and /readyz reports the reason.
+  // Start in the background, because recovery may exceed Fastify's plugin timeout. Until then, the routes respond with 503.
   if (served.apart) detach(startAndMonitor(served, edge, lifetime))
   const sweep = createIdleSweeper(fastify.server, lifetime)
   fastify.addHook('preClose', async () => {
@@ -118,10 +113,7 @@ async function mount(
   onListening(fastify.server, (url) => served.listens(url + edge.prefix, operatorPort?.url ?? null))
 }
 
-/**
- * Starts the app, and records in the edge when the app has started or has failed. The server keeps running after a
- * failure, because it also serves the user's own routes.
- */
+/** The server keeps running after the app has failed, because it also serves the user's own routes. */
 async function startAndMonitor(served: ServedApp, edge: Edge, lifetime: Lifetime): Promise<void> {
   let isLoaded = false
   let failure: unknown
@@ -158,8 +150,7 @@ async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: 
   const loaded = served.load()
   if (pluginTimeout === 0) return loaded
   if ((await withTimeout(loaded, pluginTimeout / 3)) !== timedOut) return
-  // The app's file is still loading. Other Fastify plugins may be slow too, so check the file again when they have finished. If
-  // loading it has failed by then, the server fails to start.
+  // Other plugins may be slow too, so check again when they have finished. A load error by then fails the server's start.
   fastify.addHook('onReady', async () => {
     await withTimeout(loaded, 0)
   })
@@ -174,8 +165,17 @@ async function awaitLoad(served: ServedApp, fastify: FastifyInstance, lifetime: 
 }
 
 /**
- * A Fastify plugin that registers an app's routes. Throws 'option-unknown', 'option-invalid', or the error from
- * starting the app's file.
+ * A Fastify plugin that registers an app's routes.
+ *
+ * ```ts
+ * const server = Fastify({ return503OnClosing: false })
+ * await server.register(headrace, { app: './app.ts', prefix: '/shop' })
+ * closeOnSignals(server)
+ * await server.listen({ port: 3000 })
+ * ```
+ *
+ * With a path, the app runs in separate processes. With an app object, it runs in the server's process, and you start
+ * and stop it yourself. Throws 'option-unknown', 'option-invalid', or the error from starting the app's file.
  *
  * The server parameter has the type `object`, because the types of different Fastify versions are incompatible, and
  * frameworks such as NestJS bring their own version of Fastify.

@@ -1,9 +1,9 @@
 /** What the owner exchanges with the code that calls `perform`, which may run in another process. */
 import type { NextAttempt } from '../app/perform-retry.ts'
 import type { FollowUpFailure } from '../home/follow-up-contract.ts'
-import type { QueryMessage, Sender } from './contract.ts'
+import type { QueryMessage } from './contract.ts'
+import type { Sender } from '../app/identify-caller.ts'
 
-/** One call of `perform`, as plain data. */
 export interface PerformCall extends Sender {
   readonly command: string
   readonly id: string
@@ -25,10 +25,9 @@ export type PerformEnd = (
   readonly overrun?: Promise<void> | undefined
 }
 
-/** How long an aborted call gets to clean up before its process is ended, in milliseconds. */
+/** How long an aborted call gets to clean up before its process is ended. */
 export const cleanUpMsMax = 500
 
-/** What the owner provides to a call of `perform`. */
 export interface PerformHost {
   /** Aborts when the owner gives up all of its calls. It then ignores how they end. */
   readonly signal: AbortSignal
@@ -39,3 +38,13 @@ export interface PerformHost {
 
 /** Runs one call of `perform`, in this process or in another. Never rejects. */
 export type PerformRunner = (call: PerformCall, host: PerformHost) => Promise<PerformEnd>
+
+declare module '../std/diagnostics.ts' {
+  interface DiagnosticEvents {
+    /**
+     * `perform` is about to be called in this process. A tracing subscriber may replace `run` with a wrapper, which must
+     * call the original once and pass on its result.
+     */
+    'headrace:perform-call': { readonly call: PerformCall; run: () => Promise<unknown> }
+  }
+}

@@ -32,65 +32,58 @@ import { applyBatch, type BatchResult, outcomesAwaitingVisibility } from './batc
 import { HeadStart } from './batch/head-start.ts'
 import { BatchHeartbeat } from './batch/heartbeat.ts'
 import type { PendingReply } from './backlog/waiting-callers.ts'
-import type { Command } from './command.ts'
-import type { CostHistory } from './costs/recent-command-costs.ts'
-import { CostAccounting } from './costs/handler-time-accounting.ts'
+import type { Command } from './command-state.ts'
+import { CostAccounting } from './batch/cost-accounting.ts'
 import type { WriteHealth } from './health/write-health.ts'
-import type { HistoryRecorder } from './history/recorder.ts'
 import { isClosed, isOutage } from './failures/retry-policy.ts'
 import type { CommandLog } from './command-log/command-log.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { isPlaceholder } from './follow-ups/placeholders.ts'
 import { LockContention } from './failures/lock-contention.ts'
 import { homeProbeMs, Outage, refusalAfter } from './failures/outage.ts'
-import { recordAttempt } from './failures/suspects.ts'
+import { recordAttempt } from './failures/suspect-groups.ts'
 import { callerId } from './outcome.ts'
-import type { Queries } from './queries/query-service.ts'
+import type { QueryService } from './queries/query-service.ts'
 import type { Queues } from './command-queue/open.ts'
 import { reportBatch, reportRefusal } from './diagnostics.ts'
-import type { CancelChecker } from './follow-ups/missed-cancels.ts'
-import type { Stalls } from './health/stall-tracker.ts'
+import type { CancelChecker } from './follow-ups/cancel-sampler.ts'
 import { TableKnowledge } from './live/table-knowledge.ts'
 import { TableSchemas } from './tables/schemas.ts'
 import { ConstraintViolations } from './failures/constraint-violations.ts'
 import { nextAppend, type Backlog } from './backlog/backlog.ts'
+import type { OwnerObserver } from './observer.ts'
 
-/**
- * How long after its commit a batch that is not visible yet can delay the handover of a shared home, in milliseconds.
- * The next owner inherits the batch.
- */
+/** How long a committed batch that is not visible yet can delay a handover. The next owner inherits the batch. */
 const handoverWaitMsMax = 1_000
-/** A hold ends after this long unless it is repeated, so that it cannot hide an outage of home. In milliseconds. */
+/** A hold ends after this long unless it is repeated, so that it cannot hide an outage of home. */
 const holdMs = 2_000
 const holdPollMs = 20
-/** Batches with head starts keep one connection, and lock a hot row again at once. They pause for others after so many milliseconds. */
+/** Batches with head starts keep one connection, and lock a hot row again at once. After this time they pause for others. */
 const overlapMsMax = 100
 
-export interface LoopDependencies {
+export interface BatchLoopDependencies {
   readonly definition: Definition
   readonly home: Home
   readonly backlog: Backlog
-  readonly queries: Queries
+  readonly queries: QueryService
   readonly queues: Queues
   readonly followUps: FollowUps
   readonly cancelChecker?: CancelChecker | undefined
   readonly watch: BatchObserver | null
   readonly writeHealth: WriteHealth
-  readonly stalls: Stalls
-  readonly costHistory: CostHistory
-  readonly recorder: HistoryRecorder
-  /** Admits waiting bulk commands. Called after each batch, because a batch frees capacity. */
+  readonly observer: OwnerObserver
+  /** Called after each batch, because a batch frees capacity. */
   readonly drainBulkQueues: () => void
-  /** Stops the owner permanently. Called when the storage has failed or another owner has taken over. */
+  /** Stops the owner permanently, because the storage has failed or another owner has taken over. */
   readonly fail: (error: HeadraceError) => void
 }
 
-export class Loop {
-  readonly #dependencies: LoopDependencies
+export class BatchLoop {
+  readonly #dependencies: BatchLoopDependencies
   readonly #context: ApplyContext
   /**
-   * Closed when the batch loop must stop, which cancels all waits. Closing waits for the loop itself, and for committed
-   * batches whose outcomes are withheld until every database shows their changes.
+   * Closing cancels all waits. It waits for the loop itself, and for committed batches that are not visible in every
+   * database yet.
    */
   readonly #lifetime = new Lifetime()
   readonly #heartbeats: BatchHeartbeat
@@ -102,9 +95,9 @@ export class Loop {
   /** The time until which a batch may get a head start, on the monotonic clock. */
   #overlapUntil = 0
 
-  constructor(dependencies: LoopDependencies) {
+  constructor(dependencies: BatchLoopDependencies) {
     this.#dependencies = dependencies
-    const { definition, home, backlog, queues, watch, writeHealth } = dependencies
+    const { definition, home, backlog, queues, watch, writeHealth, observer } = dependencies
     this.#heartbeats = new BatchHeartbeat(watch)
     this.#context = {
       definition,
@@ -118,19 +111,20 @@ export class Loop {
       backlog,
       writeHealth,
       heartbeats: this.#heartbeats,
-      contention: new LockContention(definition.name, definition.options.handlerTimeoutMs, dependencies.stalls),
-      stalls: dependencies.stalls,
+      contention: new LockContention(definition.name, definition.options.handlerTimeoutMs, observer.stalls),
+      stalls: observer.stalls,
       hasQueue: queues.commands !== null || queues.log !== null,
       log: queues.log,
       violations: new ConstraintViolations(definition.partition !== undefined),
       schemas: new TableSchemas(definition.databases),
       liveTables: new TableKnowledge(definition),
-      costs: new CostAccounting((costs) => dependencies.costHistory.add(costs)),
+      costs: new CostAccounting((costs) => observer.attemptEnded(costs)),
       retriesExhaustedAt: new Map(),
       stopped: this.#lifetime.signal,
       batchLock: new Semaphore(1),
       headStart: this.#headStart,
-      // In the next turn of the event loop, the commit has been sent, and the commands that arrived meanwhile have been read.
+      // In the next turn of the event loop, the commit has been sent, and the commands that arrived meanwhile have been
+      // read. Looking again whenever a command arrives is no faster.
       onPlainCommit: (commands) => home.beginBehindCommit !== undefined && setImmediate(() => this.#beginHeadStart(commands)),
       committed: (result, ms) => (this.#suspectsLeft === 0 ? this.#committed(result, ms) : this.#committedSuspects(result, ms)),
     }
@@ -138,13 +132,12 @@ export class Loop {
   }
 
   /**
-   * Stops the owner's batch loop after it has finished the commands that exist only in this process's memory. Waits at
-   * most `withinMs` milliseconds. Commands that are stored in home stay there.
+   * Stops after the commands that exist only in this process's memory have finished. Commands that are stored in home
+   * stay there.
    */
   stop(withinMs: number, onTimeout?: () => void): Promise<void> {
     return this.#lifetime.close(() => {
       this.#dependencies.backlog.wake()
-      // If a handler does not finish in time, stop waiting for the handler and its batch.
       return withTimeout(this.#lifetime.settled(), withinMs, onTimeout)
     })
   }
@@ -174,16 +167,16 @@ export class Loop {
   }
 
   async #run(): Promise<void> {
-    const { backlog, queues, followUps, recorder, fail } = this.#dependencies
+    const { backlog, queues, followUps, observer, fail } = this.#dependencies
     const running = new Lifetime()
     this.#heartbeats.repeatDuring(running)
     try {
       while (!this.#lifetime.isClosed) {
         if (!followUps.hasWork() && queues.log?.needsCommit !== true) await backlog.waitForWork()
-        // Wait for the end of this event loop turn, so that all commands that arrive in this turn join the batch.
+        // Let all commands that arrive in this event loop turn join the batch.
         await new Promise(setImmediate)
         while (this.#isHeld) await pause(holdPollMs, this.#lifetime.signal)
-        recorder.samples.observeRoom(backlog.room)
+        observer.iterationBegan()
         this.#refuseOverdueDuringOutage()
         backlog.acceptFromRoom()
         if (followUps.hasWork()) await this.#withFollowUps('read', () => followUps.admit())
@@ -196,7 +189,7 @@ export class Loop {
         await this.#applyParked()
         if (queues.log !== null) await this.#persistPositions(queues.log)
         if (followUps.endIteration()) await this.#withFollowUps('begin', () => followUps.flush())
-        this.#dependencies.stalls.workEnded()
+        this.#context.stalls.workEnded()
       }
       do {
         backlog.acceptFromRoom()
@@ -213,22 +206,22 @@ export class Loop {
     } finally {
       await this.#headStart.finish()
       running.end()
-      this.#dependencies.stalls.workEnded()
+      this.#context.stalls.workEnded()
     }
   }
 
   #withFollowUps(phase: 'read' | 'begin', work: () => Promise<void>): Promise<void> {
-    this.#dependencies.stalls.workStarted(phase, 0)
+    this.#context.stalls.workStarted(phase, 0)
     return this.betweenBatches(work)
   }
 
   /** Without this, each batch of a crowd would use up its own retries before its callers learn that writes are failing. */
   #refuseOverdueDuringOutage(): void {
-    const { definition, backlog, writeHealth, recorder } = this.#dependencies
+    const { definition, backlog, writeHealth, observer } = this.#dependencies
     if (writeHealth.failure === null || backlog.room.size === 0) return
     const refusal = refusalAfter(writeHealth.failure, definition.options)
     const refused = backlog.refuseOverdue(refusal)
-    recorder.recordRefusals(refused.length)
+    observer.waitingRefused(refused.length)
     for (const { entry } of refused)
       reportRefusal(definition.name, { command: entry.command, tenant: entry.tenant, id: callerId(entry.id) }, refusal)
   }
@@ -239,7 +232,7 @@ export class Loop {
     let outage: Outage | null = null
     while (commands.length > 0) {
       const chunk = nextAppend(commands, definition.options.batchBytesMax)
-      if (outage === null) this.#dependencies.stalls.workStarted('keep', chunk.length)
+      if (outage === null) this.#context.stalls.workStarted('keep', chunk.length)
       const startedAt = performance.now()
       try {
         const known = await this.#append(chunk)
@@ -279,8 +272,7 @@ export class Loop {
   async #appendEntries(...args: Parameters<Home['append']>): ReturnType<Home['append']> {
     const { home, watch } = this.#dependencies
     if (home.shared || watch === null) return home.append(...args)
-    // A hung disk blocks the thread. Write a heartbeat first, because the heartbeat is then the only way to see what the owner is
-    // waiting for.
+    // A hung disk blocks the thread. This heartbeat is then the only way to see what the owner is waiting for.
     watch.persistStarted?.()
     return home.append(...args).finally(() => watch.batchEnded())
   }
@@ -289,7 +281,7 @@ export class Loop {
     const { home, backlog } = this.#dependencies
     const range = backlog.nextRead()
     if (range === null) return
-    this.#dependencies.stalls.workStarted('read', 0)
+    this.#context.stalls.workStarted('read', 0)
     backlog.addFromHome(await this.#retryDuringOutage(() => home.read(range)))
   }
 
@@ -297,7 +289,7 @@ export class Loop {
     const { definition, home, backlog, followUps } = this.#dependencies
     const { keys, keyLimit } = backlog.takeDue()
     if (keys.length === 0) return
-    this.#dependencies.stalls.workStarted('read', 0)
+    this.#context.stalls.workStarted('read', 0)
     const { batchCommandsMax, batchBytesMax } = definition.options
     let entries = await this.#retryDuringOutage(() => home.parked({ keys, keyLimit, limit: batchCommandsMax, bytesMax: batchBytesMax }))
     if (entries.some(isPlaceholder)) entries = await this.#retryDuringOutage(() => followUps.placeholders.resolve(entries))
@@ -308,13 +300,10 @@ export class Loop {
     this.#suspectsLeft = 0
   }
 
-  /**
-   * Commits the read positions of the command log in an empty batch. Does nothing if a batch with commands is about to
-   * follow, because that batch commits the positions.
-   */
+  /** Commits the command log's positions in an empty batch, unless a batch with commands is about to commit them. */
   async #persistPositions(log: CommandLog): Promise<void> {
     if (!log.needsCommit || this.#dependencies.backlog.admission.ready > 0) return
-    this.#dependencies.stalls.workStarted('begin', 0)
+    this.#context.stalls.workStarted('begin', 0)
     try {
       await this.betweenBatches(async () => {
         const { followUps } = await applyBatch(this.#context, {
@@ -334,10 +323,7 @@ export class Loop {
     }
   }
 
-  /**
-   * Runs an operation that the owner's batch loop needs in order to continue. Retries the operation for as long as
-   * home's database server is unavailable.
-   */
+  /** Retries for as long as home's database server is unavailable, because the loop cannot continue without the operation. */
   #retryDuringOutage<T>(operation: () => Promise<T>): Promise<T> {
     const { retryBaseMs, retryMaxMs } = this.#dependencies.definition.options
     return retry(operation, {
@@ -351,7 +337,7 @@ export class Loop {
   async #apply(commands: readonly Command[], origin: BatchOrigin): Promise<void> {
     const { definition, backlog, drainBulkQueues } = this.#dependencies
     if (commands.length === 0) return void (await this.#headStart.finish())
-    this.#dependencies.stalls.workStarted('begin', commands.length)
+    this.#context.stalls.workStarted('begin', commands.length)
     this.#heartbeats.begins(commands, definition.options.handlerTimeoutMs)
     try {
       await applyCommands(this.#context, commands, origin)
@@ -379,18 +365,15 @@ export class Loop {
   async #committed(result: BatchResult, ms: number): Promise<void> {
     const { definition, home, backlog, queries, queues, writeHealth } = this.#dependencies
     const { visible } = result.committed
-    this.#dependencies.stalls.recordCommit(result)
-    this.#dependencies.stalls.recordCommitTime(result.times.commitMs)
     writeHealth.recordWrite()
     // Invalidate the cached queries and record the commit in the backlog in one synchronous step. From then on, a request for one
     // of the batch's outcomes either receives the outcome, or waits until the outcome may be reported.
     const dropped = queries.invalidate(result.invalidated)
     backlog.callers.committing = []
     const replies = backlog.committed(result, ms)
-    this.#dependencies.recorder.recordBatch(result)
+    this.#dependencies.observer.batchCommitted(result)
     await dropped
-    // Invalidate the cached query results again. A result may be stale if it was loaded before the batch became visible in every
-    // database.
+    // Invalidate again, because a result may have been loaded before the batch became visible in every database.
     const fresh = visible?.then(() => queries.invalidate(result.invalidated)) ?? null
     if (fresh !== null) this.#dependencies.followUps.performs.holdUntilVisible(outcomesAwaitingVisibility(result), fresh)
     result.followUps?.committed()
@@ -406,9 +389,9 @@ export class Loop {
   }
 
   /**
-   * Sends the replies of a batch. If home is on a database server and more commands are waiting, the next batch is sent
-   * to the server first. Replying to the callers and reading their next requests takes about as long as the server
-   * needs for a batch, so the two overlap.
+   * If home is on a database server and more commands are waiting, the next batch is sent to the server first. Replying
+   * to the callers and reading their next requests takes about as long as the server needs for a batch, so the two
+   * overlap.
    */
   #sendReplies(replies: readonly PendingReply[]): void {
     const {
@@ -416,7 +399,7 @@ export class Loop {
       backlog: { callers, admission },
     } = this.#dependencies
     if (!home.shared || this.#headStart.size !== undefined || admission.ready + admission.inRoom === 0) return callers.sendReplies(replies)
-    // Wait for two event loop turns. The next batch is formed in the first turn, and has been sent to the server in the second.
+    // The next batch is formed in the first event loop turn, and has been sent to the server in the second.
     setImmediate(() => setImmediate(() => callers.sendReplies(replies)))
   }
 }

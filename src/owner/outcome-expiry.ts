@@ -7,35 +7,31 @@ import type { Home } from '../home/contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import type { AdmissionControl } from './admission/admission-control.ts'
 
-/** The deletion rate: `deletesPerMs` outcomes per millisecond, plus `deletesPerAdded` outcomes for each outcome that is added. */
+/** The deletion rate is `deletesPerMs`, plus `deletesPerAdded` for each outcome that is added. */
 const deletesPerMs = 10
 const deletesPerAdded = 1.25
-/**
- * The maximum pause between two deletion steps, in milliseconds. A home that can delete millions of outcomes in one
- * step does not need a proportionally long pause.
- */
+/** A home that can delete millions of outcomes in one step does not need a proportionally long pause. */
 const pauseMsMax = 100
 
 export interface OutcomeExpiryDependencies {
   readonly home: Pick<Home, 'prune'>
-  readonly admission: Pick<AdmissionControl, 'outcomes'>
-  /** Called before each deletion step. The deletion stops if it returns false. */
+  readonly admission: Pick<AdmissionControl, 'decided'>
+  /** Asked before each step. */
   readonly mayExpire: () => boolean
-  /** Cancels the pause between two steps of deleting expired outcomes. */
+  /** Cancels the pause between two steps. */
   readonly signal: AbortSignal
 }
 
-/** Deletes expired outcomes until none are left. Passes on home's errors. */
+/** Runs until no expired outcomes are left. Passes on home's errors. */
 export async function expireOutcomes({ home, admission, mayExpire, signal }: OutcomeExpiryDependencies): Promise<void> {
-  let [since, outcomes] = [performance.now(), admission.outcomes]
+  let [since, decided] = [performance.now(), admission.decided]
   while (mayExpire()) {
     const startedAt = performance.now()
     const dropped = await home.prune()
     if (dropped === 0) return
     const now = performance.now()
-    const addedPerMs = Math.max(0, admission.outcomes - outcomes) / Math.max(1, now - since)
-    admission.outcomes -= dropped
-    ;[since, outcomes] = [now, admission.outcomes]
+    const addedPerMs = (admission.decided - decided) / Math.max(1, now - since)
+    ;[since, decided] = [now, admission.decided]
     const leftMs = Math.min(pauseMsMax, dropped / (deletesPerMs + addedPerMs * deletesPerAdded)) - (now - startedAt)
     await (leftMs < 1 ? new Promise(setImmediate) : pause(leftMs, signal))
   }

@@ -7,16 +7,13 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { digestOf } from '../std/hash.ts'
 import { stringifyWithoutLoss } from '../std/json/lost-values.ts'
+import { summarizeOutcome } from '../home/history-search.ts'
 
-/**
- * Returns the scoped id of a command, which is unique within home. The format is unambiguous because command names and
- * tenants cannot contain a slash.
- */
+/** A scoped id is unique within home. The format is unambiguous, because command names and tenants contain no slash. */
 export function scopedId(command: string, tenant: string, id: string): string {
   return `${command}/${tenant}/${id}`
 }
 
-/** Extracts the id that the caller supplied from a scoped id (`command/tenant/id`). */
 export function callerId(scoped: string): string {
   return scoped.slice(scoped.indexOf('/', scoped.indexOf('/') + 1) + 1)
 }
@@ -66,7 +63,7 @@ export function cancelledOutcome(entry: Entry): StoredOutcome {
 }
 
 /** A handler may reject with the same code, so only the outcomes of this owner's batches can be told apart. */
-export const isCancelledOutcome = (outcome: StoredOutcome): boolean => cancelledOutcomes.has(outcome)
+const isCancelledOutcome = (outcome: StoredOutcome): boolean => cancelledOutcomes.has(outcome)
 
 /**
  * Builds the outcome of a failed command, using only the generic title from the error table. The original error of the
@@ -91,11 +88,16 @@ function resultText({ command }: Entry, result: unknown): string {
 }
 
 function checkSize({ command }: Entry, text: string, bytesMax: number): void {
-  // A UTF-16 code unit takes at most three bytes in UTF-8. So for most strings, the length alone proves that they are within the
-  // size limit.
+  // A UTF-16 code unit takes at most three bytes in UTF-8, so most strings need not be measured.
   if (text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax) return
   throw new HeadraceError(
     'result-invalid',
     `The result of command '${command}' has ${Buffer.byteLength(text)} bytes; resultBytesMax is ${bytesMax}.`,
   )
+}
+
+/** Returns the code with which a handler has rejected a follow-up, and null for every other outcome. */
+export function followUpRejectionCode({ followUp }: Entry, outcome: StoredOutcome): string | null {
+  if (followUp === undefined || outcome.status !== 'rejected' || isCancelledOutcome(outcome)) return null
+  return summarizeOutcome(outcome).code ?? 'none'
 }

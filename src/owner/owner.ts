@@ -8,10 +8,9 @@
  *   ready ──> stopping ──> stopped
  *     └─────> failed        (the storage failed, or another owner took over)
  */
-import { publicQueryNamesOf } from '../app/query-access.ts'
 import { publicNamesOf } from '../app/command.ts'
 import type { Definition } from '../app/definition.ts'
-import { identityRule } from '../app/identify-caller.ts'
+import { identityRule, type IdentityRule, type Sender } from '../app/identify-caller.ts'
 import { partitionOfValue } from '../app/routing.ts'
 import { type Home, type HomeCounts, noCounts } from '../home/contract.ts'
 import type { PartitionStatus } from '../home/partition-contract.ts'
@@ -21,14 +20,12 @@ import type {
   Caller,
   CommandAddress,
   CommandMessage,
-  IdentityRule,
   Operations,
   OutcomeState,
   Link,
   OwnerStatus,
   QueryMessage,
   Readiness,
-  Sender,
   Settled,
   Taken,
   WatchMessage,
@@ -39,7 +36,7 @@ import type { WatchReply } from '../link/watch-contract.ts'
 import { WatchService } from '../watch/watch-service.ts'
 import { dropOldest } from '../std/collections/drop-oldest.ts'
 import { detach } from '../std/async/detach.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify, publish } from '../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Coalescer } from '../std/async/coalescer.ts'
@@ -48,44 +45,48 @@ import { timedOut, withTimeout } from '../std/async/timeout.ts'
 import { validateCommand, type ValidatedCommand } from './admission/validate.ts'
 import { ValidationQueue } from './admission/validation-queue.ts'
 import { expireOutcomes } from './outcome-expiry.ts'
-import { CostHistory } from './costs/recent-command-costs.ts'
-import { describeConnections } from './health/connection-limits.ts'
 import { ExhaustedLimits } from './health/exhausted-limits.ts'
 import { isFatal, isOutage } from './failures/retry-policy.ts'
 import type { Authenticator } from './authenticator.ts'
 import type { FollowUps } from './follow-ups/follow-ups.ts'
 import { FollowUpInspection } from './follow-ups/inspect.ts'
 import type { Performs } from './follow-ups/performs.ts'
-import { type CancelChecker, findNamedIn } from './follow-ups/missed-cancels.ts'
-import { listSchedules } from './follow-ups/schedules.ts'
+import { type CancelChecker, findNamedIn } from './follow-ups/cancel-sampler.ts'
 import { WriteHealth } from './health/write-health.ts'
-import { HistoryInspection } from './history/inspect.ts'
-import { HistoryRecorder } from './history/recorder.ts'
 import { IdStatus } from './backlog/id-status.ts'
-import { Loop } from './batch-loop.ts'
+import { BatchLoop } from './batch-loop.ts'
 import { noServices, ownerOperations, type Services } from './operator-requests.ts'
-import type { Queries } from './queries/query-service.ts'
+import type { QueryService } from './queries/query-service.ts'
 import { BulkPublishQueue } from './command-queue/bulk-publish-queue.ts'
 import type { Queues } from './command-queue/open.ts'
 import type { QueueWatch } from './command-queue/poison-messages.ts'
 import { RateLimiter } from './admission/rate-limiter.ts'
-import { checkStandbyRate } from './capacity/sustainable-rate.ts'
-import { CapacityMonitor } from './capacity/monitor.ts'
-import { Stalls } from './health/stall-tracker.ts'
-import { TenantCounts } from './admission/tenant-command-counts.ts'
 import { Redrives } from './backlog/redrives.ts'
 import { reportRefusal } from './diagnostics.ts'
-import { ProblemLog } from './health/problem-log.ts'
-import { type HealthCheckSources, HealthChecks } from './health/health-checks.ts'
-import { oldestUnparkedMs, ownerHealthMetrics, storageFaultOf } from './health/health-metrics.ts'
 import type { Backlog } from './backlog/backlog.ts'
+import type { OwnerObserver } from './observer.ts'
 
-/** The interval at which the owner deletes expired outcomes, and probes a home that has refused writes, in milliseconds. */
 const tickMs = 1_000
-/** The maximum time that a status request waits for home's counts, in milliseconds. A whole scrape must finish within one second. */
+/** A whole scrape must finish within one second. */
 const countsMsMax = 400
-/** The maximum number of link clients whose last sequence number is tracked. Above this limit, the oldest entry is deleted. */
+/** Above this limit, the last sequence number of the oldest client is forgotten. */
 const clientsMax = 10_000
+
+/** The parts of the owner that its observer may read. */
+export interface ObservedOwner {
+  readonly definition: Definition
+  readonly dataDir: string
+  readonly home: Home
+  readonly backlog: Backlog
+  readonly queries: QueryService
+  readonly queues: Queues
+  readonly followUps: FollowUps
+  readonly followUpInspection: FollowUpInspection
+  readonly writeHealth: WriteHealth
+  readonly cancelChecker?: CancelChecker | undefined
+  readonly now?: (() => number) | undefined
+  readonly lifetime: Lifetime
+}
 
 export interface OwnerDependencies {
   /** Begins when the whole node is asked to stop. */
@@ -93,52 +94,45 @@ export interface OwnerDependencies {
   readonly definition: Definition
   readonly dataDir: string
   readonly home: Home
-  readonly queries: Queries
+  readonly queries: QueryService
   readonly queues: Queues
   readonly followUps: FollowUps
   /** Looks for cancels that miss a follow-up in another partition. Tests of apps replace it. */
   readonly cancelChecker?: CancelChecker | undefined
   /** Present for a partition. It passes a request to the agent of this node. */
   readonly watchOnAgent?: Link['watch'] | undefined
-  /** Reports the owner's activity to the supervisor that monitors this process. Null if the process is not monitored. */
+  /** Reports to the supervisor of this process. Null if there is none. */
   readonly watch: (BatchObserver & { readonly queue?: QueueWatch }) | null
   readonly authenticator: Authenticator
   readonly services: Partial<Services>
-  readonly findMissingIndexes?: HealthCheckSources['findMissingIndexes']
-  /** The clock that provides the acceptance time of commands, and the due time of follow-ups. Tests of apps can replace it. Default: `Date.now`. */
+  readonly observe: (owner: ObservedOwner) => OwnerObserver
+  /** Provides the acceptance time of commands, and the due time of follow-ups. Tests of apps replace it. Default: `Date.now`. */
   readonly now?: (() => number) | undefined
-  /**
-   * The time during which edges and other nodes may still reconnect and resend commands that they had sent to the
-   * previous owner, in milliseconds.
-   */
+  /** How long edges and other nodes may still resend commands that they had sent to the previous owner. */
   readonly resendWindowMs: number
   /**
    * Checks whether another node has taken over. If so, this owner has been stopped by the time that the promise
    * resolves. If omitted, no other owner can exist.
    */
   readonly checkOwnership?: (() => Promise<void>) | undefined
-  /** Called when this owner cannot continue and another owner will take over. It is called before any waiting caller receives the error. */
+  /** Called when this owner cannot continue and another will take over, before any waiting caller receives the error. */
   readonly failed?: ((error: HeadraceError) => void) | undefined
 }
 
 export class Owner implements Link {
   readonly operations: Required<Operations>
   readonly identity: IdentityRule | null
-  readonly stalls: Stalls
   readonly followUpInspection: FollowUpInspection
-  readonly tenants = new TenantCounts()
   readonly #dependencies: OwnerDependencies
   readonly #home: Home
   readonly #backlog: Backlog
-  readonly #loop: Loop
-  readonly #recorder: HistoryRecorder
+  readonly #loop: BatchLoop
+  readonly #observer: OwnerObserver
   readonly #writeHealth: WriteHealth
   readonly #exhaustedLimits: ExhaustedLimits
-  readonly #capacityMonitor: CapacityMonitor
   readonly #lifetime = new Lifetime(stoppingError)
-  readonly #recovered: AppDescription['recovered']
   readonly #rateLimiter: RateLimiter
-  /** The highest sequence number received from each link client. The rate limiter has already seen any resent command up to that number. */
+  /** The rate limiter has already seen any resent command up to this number. */
   readonly #lastSequenceByClient = new Map<number, number>()
   /** The callers of commands that were sent to an earlier owner, and have reached this owner for the first time. */
   readonly #firstResends = new WeakSet<Caller>()
@@ -149,11 +143,10 @@ export class Owner implements Link {
   readonly #bulkPublishQueue: BulkPublishQueue | null
   #state: OwnerStatus['state'] = 'ready'
   #failure: HeadraceError | null = null
-  /** The most recently fetched counts of home's contents, such as its dead letters. */
   #lastCounts: HomeCounts
   readonly #countsRefresh = new Coalescer(async () => (this.#lastCounts = await this.#home.counts()))
 
-  /** `counts` are the numbers of waiting commands, outcomes and other records in home before this owner accepted any command. */
+  /** `counts` are from before this owner accepted any command. */
   constructor(dependencies: OwnerDependencies, backlog: Backlog, counts: HomeCounts) {
     const { definition, home, services, followUps } = dependencies
     this.#dependencies = dependencies
@@ -166,23 +159,26 @@ export class Owner implements Link {
     this.#exhaustedLimits = new ExhaustedLimits(definition.options, backlog.admission, publicNamesOf(definition.commands))
     this.#rateLimiter = new RateLimiter(definition.rates, definition.commands)
     backlog.onDropped = (entry) => this.#rateLimiter.refund(entry.command, entry)
-    this.stalls = new Stalls(definition.options.retryMaxMs)
-    const costHistory = new CostHistory(definition.name)
-    const recorder = new HistoryRecorder(dependencies.now)
-    this.#recorder = recorder
-    followUps.performs.onCallEnded = (call) => recorder.recordPerform(call)
-    followUps.onStored = (rows) => recorder.steps.addStored(rows)
-    this.#loop = new Loop({
+    const betweenBatches: BatchLoop['betweenBatches'] = (change) => this.#loop.betweenBatches(change)
+    this.followUpInspection = new FollowUpInspection({ followUps, home, backlog, loop: { betweenBatches } })
+    const observer = dependencies.observe({
       ...dependencies,
-      costHistory,
-      recorder,
-      stalls: this.stalls,
+      backlog,
+      followUpInspection: this.followUpInspection,
+      writeHealth: this.#writeHealth,
+      lifetime: this.#lifetime,
+    })
+    this.#observer = observer
+    followUps.performs.onCallEnded = (call) => observer.performEnded(call)
+    followUps.onStored = (rows) => observer.followUpsStored(rows)
+    this.#loop = new BatchLoop({
+      ...dependencies,
+      observer,
       backlog,
       writeHealth: this.#writeHealth,
       drainBulkQueues: () => this.#drainBulkQueues(),
       fail: (error) => this.#fail(error),
     })
-    this.followUpInspection = new FollowUpInspection({ followUps, home, backlog, loop: this.#loop })
     this.#validationQueue = new ValidationQueue({
       inFlightMax: definition.options.inFlightMax,
       admit: (checked, message, caller) => this.#admit(checked, message, caller),
@@ -191,8 +187,7 @@ export class Owner implements Link {
       onReply: (message, reply) => {
         if (!(reply instanceof HeadraceError)) return this.#reportAdmitted(message)
         reportRefusal(definition.name, message, reply)
-        recorder.recordRefusals(1)
-        this.tenants.recordRefused(message.tenant, reply.code)
+        observer.commandRefused(message.tenant, reply.code)
       },
     })
     const queue = dependencies.queues.commands
@@ -209,31 +204,10 @@ export class Owner implements Link {
       checkOwnership: dependencies.checkOwnership,
       stopped: this.#lifetime.signal,
     })
-    this.#recovered = { waiting: backlog.admission.inHome, redone: home.redone }
-    const { stalls, tenants } = this
-    const capacityMonitor = new CapacityMonitor({ limits: definition.options, admission: backlog.admission, home })
-    this.#capacityMonitor = capacityMonitor
-    const healthChecks = new HealthChecks({
-      databases: definition.databases,
-      homeName: definition.home,
-      commands: definition.commands,
-      costHistory,
-      findMissingIndexes: dependencies.findMissingIndexes,
-      home,
-      backlog,
-      stalls,
-      tenants,
-      capacity: capacityMonitor,
-      cancelChecker: dependencies.cancelChecker,
-      followUps: this.followUpInspection,
-      writeHealth: this.#writeHealth,
-      relay: dependencies.queues.relay,
-      log: dependencies.queues.log,
-    })
-    ProblemLog.watch(definition.name, this.#lifetime, () => healthChecks.detect())
     this.operations = {
       ...noServices,
       ...services,
+      ...observer.operations,
       vitals: async () => this.healthMetrics,
       status: () => this.status(),
       partitionStatus: async (_shouldOwn, isLeaving) => {
@@ -245,41 +219,25 @@ export class Owner implements Link {
         home,
         backlog,
         loop: this.#loop,
-        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop, followUps, recorder),
+        redrives: new Redrives(definition.options, backlog, this.#idStatus, home, this.#loop, followUps, observer),
         followUps,
         inspection: this.followUpInspection,
-        history: new HistoryInspection({
-          home,
-          backlog,
-          recorder,
-          costHistory,
-          queries: dependencies.queries.recent,
-          followUps: this.followUpInspection,
-          definition,
-          loaded: followUps.loaded,
-        }),
         relay: dependencies.queues.relay,
-        healthChecks,
         findNamed: (name) => findNamedIn(definition, home, name, followUps.now),
       }),
     }
-    // Use separate timers, because the health probe and the expiry of outcomes wait for home and must not delay the other periodic tasks.
+    // The probe and the expiry wait for home, so they get their own timers, and do not delay the other periodic tasks.
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#probe()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.#expireOutcomes()))
     this.#lifetime.every(tickMs, 'idle', () => this.#tick(() => this.followUpInspection.refreshMetrics()))
     this.#lifetime.every(tickMs, 'idle', () => {
-      const { ready, inHome, inQueue } = backlog.admission
-      recorder.samples.observeRoom(backlog.room)
-      recorder.samples.take(performance.now(), Date.now(), ready + inHome + inQueue)
-      tenants.tick()
-      capacityMonitor.tick()
+      observer.tick()
       this.#exhaustedLimits.poll()
     })
   }
 
   async describe(): Promise<AppDescription> {
-    const { definition, dataDir } = this.#dependencies
-    return describeOwnedApp(definition, dataDir, this.#recovered, this.#capacityMonitor.sustainableRateFinding)
+    return this.#observer.describeApp()
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
@@ -321,8 +279,7 @@ export class Owner implements Link {
     if (isBacklog) this.#rateLimiter.checkBacklog(message.command, names)
     else this.#rateLimiter.check(message.command, names)
     const taken = (this.#bulkPublishQueue ?? this.#backlog).add(checked, message, caller)
-    // Do not count a command twice against the rate limits. A client that has lost its connection resends commands that were
-    // already counted.
+    // A client that has lost its connection resends commands that the rate limits have already counted.
     if (!message.again || isBacklog) this.#rateLimiter.count(message.command, names)
     if (!message.patient && !message.again) this.#exhaustedLimits.recordAdmission()
     this.#reportAdmitted(message)
@@ -330,11 +287,11 @@ export class Owner implements Link {
   }
 
   #reportAdmitted({ command, tenant }: CommandMessage): void {
-    this.tenants.recordAdmitted(tenant)
+    this.#observer.commandAdmitted(tenant)
     publish('headrace:admission', () => ({ app: this.#dependencies.definition.name, command, answer: 'taken' }))
   }
 
-  /** Records the arrival of a command. Returns false if this command, or a later command from the same client, has already arrived. */
+  /** Returns false if this command, or a later command from the same client, has already arrived. */
   #recordArrival({ sent }: Caller): boolean {
     if (sent === undefined) return true
     if (sent[1] <= (this.#lastSequenceByClient.get(sent[0]) ?? Number.NEGATIVE_INFINITY)) return false
@@ -390,7 +347,7 @@ export class Owner implements Link {
       epoch: 0,
       problem,
       backlog: ready + inHome,
-      perSecond: this.#recorder.samples.recentRate,
+      perSecond: this.#observer.recentRate,
     }
   }
 
@@ -421,34 +378,13 @@ export class Owner implements Link {
       if (this.#state !== 'ready') return noCounts
       if (!isOutage(error)) throw error
     }
-    // Home is slow or unavailable, and that is when operators need the rest of the status most. So use the last known counts
-    // instead of failing.
-    const { inHome: waiting, bytesInHome: waitingBytes, parked, outcomes } = this.#backlog.admission
-    return { ...this.#lastCounts, waiting, waitingBytes, parked, outcomes }
+    // Use the last known counts, because operators need the rest of the status most when home is slow or unavailable.
+    const { inHome: waiting, bytesInHome: waitingBytes, parked } = this.#backlog.admission
+    return { ...this.#lastCounts, ...this.#home.liveCounts, waiting, waitingBytes, parked }
   }
 
   get healthMetrics(): HealthMetrics {
-    const hasOwner = this.#state === 'ready' || this.#state === 'stopping'
-    const queueFault = this.#dependencies.queues.commands?.problem?.kind ?? null
-    const problems = [...new Set([...this.#writeHealth.faults, queueFault, storageFaultOf(this.stalls.lastFailure)])].filter(
-      (kind) => kind !== null,
-    )
-    const unparkedMs = oldestUnparkedMs(
-      this.#backlog,
-      this.#dependencies.queues.commands?.oldestPublishedAt ?? null,
-      (this.#dependencies.now ?? Date.now)(),
-    )
-    const { log } = this.#dependencies.queues
-    const owner = hasOwner
-      ? {
-          ...ownerHealthMetrics(this.stalls, this.tenants, unparkedMs),
-          room: { size: this.#backlog.room.size, oldestMs: this.#backlog.room.oldestMs },
-          limits: this.#capacityMonitor.healthMetrics,
-          followUps: this.followUpInspection.metrics,
-          ...(log && { log: log.healthMetrics }),
-        }
-      : null
-    return { hasOwner, troubles: problems, owner, shared: null }
+    return this.#observer.healthMetrics(this.#state === 'ready' || this.#state === 'stopping')
   }
 
   /**
@@ -467,7 +403,7 @@ export class Owner implements Link {
     const deadline = StopDeadline.forPart(this.#dependencies.stopDeadline, definition.options.stopTimeoutMs, usedMs)
     const giveUp = (message: string): void => {
       deadline.isGraceful = false
-      this.#warn(message)
+      notify(definition.name, 'warn', message)
     }
     queues.stop()
     followUps.stop()
@@ -479,7 +415,9 @@ export class Owner implements Link {
       giveUp('A batch did not finish within stopTimeoutMs. Its callers can resend their commands with the same ids.'),
     )
     this.#close(stoppingError())
-    await queues.close().catch((error: unknown) => this.#warn(`The queue did not close cleanly: ${errorMessage(error)}.`))
+    await queues
+      .close()
+      .catch((error: unknown) => notify(definition.name, 'warn', `The queue did not close cleanly: ${errorMessage(error)}.`))
     await aborted
     // Keep the query service open if this node becomes a standby, because a standby still serves queries.
     if (!this.#home.shared || (this.#state === 'stopping' && successor === undefined)) await queries.close()
@@ -487,14 +425,13 @@ export class Owner implements Link {
     const closing = this.#home
       .close(successor)
       .catch((error: unknown) => giveUp(`Home did not close cleanly; the next start recovers: ${errorMessage(error)}`))
-    // If home is a file, wait without a timeout until it has closed, because the next start needs the file lock. On a database
-    // server, the next owner fences off this owner anyway.
+    // A file must close however long it takes, because the next start needs its lock. On a server, the next owner
+    // fences off this one.
     if ((await (this.#home.shared ? withTimeout(closing, deadline.msUntil('home')) : closing)) === timedOut)
       giveUp('Home did not respond within stopTimeoutMs; the next start recovers.')
     if (this.#state === 'stopping') this.#state = 'stopped'
   }
 
-  /** Refuses all waiting callers with the given error. */
   #close(error: HeadraceError): void {
     this.#validationQueue.close(error)
     this.#watchService.close()
@@ -546,13 +483,9 @@ export class Owner implements Link {
     return this.#dependencies.followUps.performs
   }
 
-  /** Puts this owner into the 'failed' state. Called when the node learns that this owner must not continue. */
+  /** Called when the node learns that this owner must not continue. */
   loseOwnership(error: HeadraceError): void {
     this.#fail(error)
-  }
-
-  #warn(message: string): void {
-    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message }))
   }
 
   #fail(error: HeadraceError): void {
@@ -561,12 +494,12 @@ export class Owner implements Link {
     this.#failure = error
     const { definition, failed, queues, followUps } = this.#dependencies
     const scope = definition.partition === undefined ? '' : ` of partition ${definition.partition.index}`
-    publish('headrace:notice', () => ({
-      app: definition.name,
-      level: failed === undefined ? 'error' : 'warn',
-      message: `${failed === undefined ? 'The app has failed and accepts no more commands' : `This node no longer applies commands${scope}`}: ${error.message}`,
-      details: { code: error.code },
-    }))
+    notify(
+      definition.name,
+      failed === undefined ? 'error' : 'warn',
+      `${failed === undefined ? 'The app has failed and accepts no more commands' : `This node no longer applies commands${scope}`}: ${error.message}`,
+      { code: error.code },
+    )
     failed?.(error)
     this.#close(
       new HeadraceError(
@@ -574,34 +507,11 @@ export class Owner implements Link {
         `The storage failed before the outcome of this command was known: ${error.message} Send the command again with the same id after the restart.`,
       ),
     )
-    // Stop reading commands from the queues and from home. Any commands that were read now would still be applied, but no caller
-    // would receive their outcomes.
+    // Commands that were read now would still be applied, but no caller would receive their outcomes.
     queues.stop()
     followUps.stop()
     detach(followUps.performs.abort())
     detach(this.#loop.stop(definition.options.stopTimeoutMs))
-  }
-}
-
-/** Builds the description of an app that its edges need. */
-export function describeOwnedApp(
-  definition: Definition,
-  dataDir: string,
-  recovered: AppDescription['recovered'],
-  rateCheck = checkStandbyRate(definition.options),
-): AppDescription {
-  const { dataDir: _data, nodeName: _node, linkHost: _host, ...limits } = definition.options
-  return {
-    name: definition.name,
-    commands: publicNamesOf(definition.commands),
-    queries: publicQueryNamesOf(definition.queries),
-    identity: identityRule(definition),
-    limits,
-    dataDir,
-    recovered,
-    connections: describeConnections(definition, definition.partition?.count ?? null),
-    ...(definition.schedules?.size ? { schedules: listSchedules(definition, Date.now()) } : {}),
-    ...(rateCheck.level !== 'ok' && { room: rateCheck.found }),
   }
 }
 

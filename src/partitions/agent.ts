@@ -8,7 +8,7 @@
 import { randomUUID } from 'node:crypto'
 import { publicQueryNamesOf } from '../app/query-access.ts'
 import { publicNamesOf } from '../app/command.ts'
-import { identityRule } from '../app/identify-caller.ts'
+import { identityRule, type IdentityRule, type Sender } from '../app/identify-caller.ts'
 import { routingRulesOf, shardsOf, sharesTables } from '../app/partitioning.ts'
 import { checkTables, type OpenAppOptions, type RunningApp } from '../cluster/open-app.ts'
 import { homeServerOf } from '../home/file-locations.ts'
@@ -18,56 +18,51 @@ import type {
   Caller,
   CommandAddress,
   CommandMessage,
-  IdentityRule,
   Operations,
   OutcomeState,
   OwnerStatus,
   QueryMessage,
   Readiness,
-  Sender,
   Settled,
   Taken,
   WatchMessage,
 } from '../link/contract.ts'
-import { partitionsLabel } from '../link/cluster-diagnostics.ts'
+import { partitionsLabel } from '../operate/doctor/cluster-diagnostics.ts'
 import { callOperation } from '../link/forward.ts'
 import type { FollowUpPage, Routes } from '../link/partition-contract.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
 import type { WatchReply } from '../link/watch-contract.ts'
 import { Authenticator } from '../owner/authenticator.ts'
 import { closeEngines } from '../owner/command-queue/open.ts'
-import { checkSchedules } from '../owner/follow-ups/schedules.ts'
-import { describeConnections } from '../owner/health/connection-limits.ts'
-import { ProblemLog } from '../owner/health/problem-log.ts'
-import { describeOwnedApp } from '../owner/owner.ts'
+import { checkSchedules } from '../owner/follow-ups/app-schedules.ts'
+import { describeConnections } from '../operate/doctor/connection-limits.ts'
+import { ProblemLog } from '../operate/doctor/problem-log.ts'
 import { pause } from '../std/async/backoff.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { Member, Membership, StartPartition } from './contract.ts'
 import { fileMembership } from './file-membership.ts'
 import { NodePartitions } from './node-partitions.ts'
 import { agentOperations } from './operations/agent-operations.ts'
-import { OutcomeLookup } from './outcomes.ts'
+import { OutcomeLookup } from './outcome-lookup.ts'
 import { locationOf } from './partition-definition.ts'
 import { awaitsSuccessor } from './placement.ts'
 import { PartitionProblems } from './problems.ts'
 import { QueryRouting } from './query-routing.ts'
 import { Router } from './router.ts'
+import { describeApp } from '../operate/app-description.ts'
 
-/** The longest time between two updates of the placement, and the longest wait of an edge for new routes, in milliseconds. */
+/** The longest time between two updates of the placement, and the longest wait of an edge for new routes. */
 const updateMs = 200
-/** The interval at which a start or a stop checks whether it can go on, in milliseconds. */
 const pollMs = 20
-/** A start waits this long for all partitions to get an owner, in milliseconds. After that, the node goes on without the rest. */
+/** A start waits this long for all partitions to get an owner, and then goes on without the rest. */
 const startMsMax = 120_000
-/** An edge's report of unread calls counts for this long, in milliseconds. The edge repeats the report while it holds. */
+/** An edge's report of unread calls counts for this long. The edge repeats the report while it holds. */
 const unreadReportMs = 500
-/** A start waits this long for a shard to describe its tables, in milliseconds. */
 const shardCheckMsMax = 10_000
-/** The maximum time to wait for idle queue engines to close, in milliseconds. */
 const closeMsMax = 500
 
 export class Agent implements RunningApp {
@@ -175,7 +170,7 @@ export class Agent implements RunningApp {
     else if (previousOwner === null) await this.#checkShards()
     const { count } = membership.layout
     const message = `The app has ${count} partitions, but its file declares ${definition.partitions ?? 1}. Set partitions: ${count}.`
-    if (count !== definition.partitions) publish('headrace:notice', () => ({ app: definition.name, level: 'warn', message }))
+    if (count !== definition.partitions) notify(definition.name, 'warn', message)
     this.#isJoined = true
     this.#running.every(updateMs, 'busy', () => this.#update())
     this.#update()
@@ -237,7 +232,7 @@ export class Agent implements RunningApp {
     if (isStarting) return true
     this.#state = 'failed'
     const message = `The app has failed and accepts no more commands: ${error.message}`
-    publish('headrace:notice', () => ({ app: definition.name, level: 'error', message, details: { code: error.code } }))
+    notify(definition.name, 'error', message, { code: error.code })
     return true
   }
 
@@ -261,7 +256,7 @@ export class Agent implements RunningApp {
     const { definition, dataDir } = this.#options
     const { generation, count, rules } = this.#router.routes
     const connections = describeConnections(definition, count)
-    return { ...describeOwnedApp(definition, dataDir, { waiting: 0, redone: 0 }), connections, layout: { generation, count, rules } }
+    return { ...describeApp(definition, dataDir), connections, layout: { generation, count, rules } }
   }
 
   async identify(headers: Readonly<Record<string, string>>, request?: unknown): Promise<Sender> {
@@ -327,7 +322,7 @@ export class Agent implements RunningApp {
       if (left.length > 0) {
         deadline.isGraceful = false
         const message = `${partitionsLabel(left)}: No other node was ready to take over within stopTimeoutMs, so commands wait for a new owner. Raise stopTimeoutMs, or drain the node before you stop it.`
-        publish('headrace:notice', () => ({ app: definition.name, level: 'warn', message, details: { partitions: left } }))
+        notify(definition.name, 'warn', message, { partitions: left })
       }
       await partitions.close(deadline.msUntil('partitions'))
       this.#running.end()

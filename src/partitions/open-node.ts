@@ -4,8 +4,8 @@ import { type OpenAppOptions, openApp, type RunningApp } from '../cluster/open-a
 import { homeFileOf, homeServerOf } from '../home/file-locations.ts'
 import { withConnectionBudgets } from '../home/node-connections.ts'
 import { refusePartitionedFiles } from '../home/sqlite/partition-layout.ts'
-import { announceSchedules } from '../owner/follow-ups/schedules.ts'
-import { announceConnections } from '../owner/health/connection-limits.ts'
+import { announceSchedules } from '../owner/follow-ups/app-schedules.ts'
+import { announceConnections } from '../operate/doctor/connection-limits.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import type { StartPartition } from './contract.ts'
 
@@ -40,6 +40,6 @@ async function openAppOrAgent({ startPartition, ...options }: OpenNodeOptions): 
     }
   }
   checkPartitionable(definition)
-  // Import lazily, so that apps without partitions do not load this module.
+  // Apps without partitions do not load the agent.
   return (await import('./agent.ts')).Agent.open(limitedTo('agent', definition.partitions ?? 1), startPartition)
 }

@@ -20,21 +20,19 @@ import { checkRoot, completeLayout, indexesOf, partitionOf, type Root, readRoot,
 import { settleLayout, withoutUnusable } from '../home/postgres/settle-layout.ts'
 import type { NodeAddress, NodeStatus } from '../link/contract.ts'
 import type { ClusterHealthMetrics } from '../link/health-contract.ts'
-import type { DetectedProblem } from '../owner/health/problem-log.ts'
+import type { DetectedProblem } from '../operate/doctor/problem-log.ts'
 import { homeOptions } from '../owner/open.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { retry } from '../std/async/retry.ts'
 import { withTimeout } from '../std/async/timeout.ts'
-import { publish } from '../std/diagnostics.ts'
+import { notify } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import type { LiveNode, Member, Membership } from './contract.ts'
 import { RootSession } from './root-session.ts'
 
-/** The delay between two attempts to join a shard that was unavailable when the node started, in milliseconds. */
 const joinRetryMs = 1_000
-/** The maximum time to wait for a database to count its free connections, in milliseconds. */
 const connectionCountMsMax = 400
 
 export class ServerMembership implements Membership {
@@ -102,7 +100,7 @@ export class ServerMembership implements Membership {
     }
     const shouldRetry = (error: unknown): boolean => {
       const message = `Partition ${shard} is unavailable on this node: ${errorMessage(error)}`
-      if (!this.#joinErrors.has(shard) && !this.#lifetime.isClosed) publish('headrace:notice', () => ({ app, level: 'warn', message }))
+      if (!this.#joinErrors.has(shard) && !this.#lifetime.isClosed) notify(app, 'warn', message)
       this.#joinErrors.set(shard, message)
       return true
     }

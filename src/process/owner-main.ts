@@ -8,7 +8,7 @@ import type { OpenHome } from '../home/contract.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
 import { joinMetrics, LinkServer } from '../link/server.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
-import { createMetrics } from '../observe/metrics.ts'
+import { createMetrics } from '../operate/observe/metrics.ts'
 import type { OpenAppOptions, RunningApp } from '../cluster/open-app.ts'
 import { attributeRejection } from '../owner/batch/unhandled-rejections.ts'
 import { openNode } from '../partitions/open-node.ts'
@@ -25,14 +25,13 @@ import { LastBatchFile } from './last-batch-file.ts'
 import { loadConfiguredApp } from './launch-config.ts'
 import { runAsChild, handleUnhandledRejections } from './child-runtime.ts'
 import type { OwnerConfig } from './owner-config.ts'
-import { OwnerActivity, previousOwnerMessages } from './owner-heartbeats.ts'
+import { OwnerHeartbeats, previousOwnerMessages } from './owner-heartbeats.ts'
 import { version } from './package-info.ts'
 import { linkToAgent, startProcess } from './partition-processes.ts'
 import type { ReaderRole } from './paths.ts'
 import { Performers } from './performers.ts'
 import { ReaderLink } from './reader-link.ts'
 
-/** The interval between the heartbeats that show that the event loop is running, in milliseconds. */
 const tickEveryMs = 1_000
 
 runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLogs, log }) => {
@@ -54,8 +53,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     reader: new ReaderLink(paths.readers.reader.socket),
     authenticator: new ReaderLink(paths.readers.authenticator.socket),
   }
-  const watch = new OwnerActivity(paths, definition, previousOwner?.sent)
-  const links = { watch, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
+  const heartbeats = new OwnerHeartbeats(paths, definition, previousOwner?.sent)
+  const links = { watch: heartbeats, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
   const ownMetrics = async (): Promise<string> => metrics.collectJson(owner.status(), owner.operations.vitals?.())
   const performers = new Performers(definition, { file: config.file, dataDir, limits: config.limits ?? {} })
   let hasFailed = false
@@ -71,7 +70,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
     version,
     links,
     previousOwner,
-    watch,
+    watch: heartbeats,
     performRunner: performers.run,
     openLoader: async (partition) =>
       partition === undefined
@@ -95,15 +94,15 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
       : await openPartition({ ...options, allPartitions: linkToAgent(launch.agent, ownMetrics) }, launch, paths.partition)
   if (launch === undefined && (await owner.describe()).layout === undefined) performers.keepWarm()
   if (address !== null) await owner.operations.reached(...address)
-  watch.tick()
+  heartbeats.tick()
   const server = await LinkServer.open(owner, { at: { path: paths.owner }, ...links })
-  watch.setFlush(() => {
+  heartbeats.setFlush(() => {
     server.flush()
     owner.flush?.()
   })
   const exitIfFailed = async (code: unknown, message?: string): Promise<void> => {
-    // If the status request throws, the owner has not failed, so ignore the error. A failed owner always returns its status. Only
-    // in other states may the owner query home for the status, and home may be unavailable.
+    // An error means that the owner has not failed. A failed owner always returns its status, but in other states the
+    // owner may query home, which may be unavailable.
     const status = await owner.status().catch(() => null)
     if (status?.state !== 'failed') return
     server.flush()
@@ -112,11 +111,10 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   listen('headrace:notice', ({ level, message, details }) => {
     if (level === 'error') detach(exitIfFailed(details?.['code'], message))
   })
-  // Check once now whether the owner has failed. It may have failed before the listener above was registered, while it applied
-  // the commands that were waiting in home.
+  // The owner may have failed before the listener above was registered, while it applied the commands that were waiting in home.
   detach(exitIfFailed(undefined))
   const ticker = new Lifetime()
-  ticker.every(tickEveryMs, 'idle', () => watch.tick())
+  ticker.every(tickEveryMs, 'idle', () => heartbeats.tick())
   return {
     stopDeadline,
     async stop(failing) {
@@ -129,8 +127,8 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
 })
 
 /**
- * How long to wait for the owner process of a killed node to release the data directory, in milliseconds. That process
- * needs a moment to notice that its parent has exited (see `child-runtime.ts`).
+ * The owner process of a killed node needs a moment to notice that, and to release the data directory (see
+ * `child-runtime.ts`).
  */
 const takeoverMsMax = 1_000
 const takeoverPauseMs = 64

@@ -3,7 +3,7 @@
  * separate processes, so that this code cannot block the owner.
  */
 import { rmSync } from 'node:fs'
-import { createMetricsCollector } from '../observe/process-metrics.ts'
+import { createMetricsCollector } from '../operate/observe/process-metrics.ts'
 import { runWarmUps } from '../std/async/warm-ups.ts'
 import { suppressPermissionWarnings } from '../std/os/permission-warnings.ts'
 import { type LaunchConfig, loadConfiguredApp } from './launch-config.ts'
@@ -26,8 +26,7 @@ runAsChild<ReaderConfig>(async (config, { forwardLogs }) => {
   if (role === 'reader') await runWarmUps()
   const { socket, heartbeatFile } = paths.readers[role]
   rmSync(socket, { force: true })
-  // Give the authenticator an app definition without queries. Otherwise a long query timeout would delay the detection of a hung
-  // authenticator.
+  // The authenticator gets no queries, because a long query timeout would delay the detection of a hung authenticator.
   const served = role === 'reader' ? definition : { ...definition, queries: new Map() }
   return openReader({
     definition: served,

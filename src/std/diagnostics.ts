@@ -1,40 +1,18 @@
 /**
  * The events that Headrace's components publish on `node:diagnostics_channel`. An event object is built only if its
- * channel has subscribers. The code in `observe/` turns these events into metrics, traces and logs.
+ * channel has subscribers. `operate/observe` turns these events into metrics, traces and logs. An event that carries
+ * the types of a higher folder is declared in that folder.
  */
 import { type Channel, channel } from 'node:diagnostics_channel'
-import type { Entry, StoredOutcome } from '../home/contract.ts'
-import type { AttentionSource } from '../link/attention-contract.ts'
-import type { Caller, CommandMessage } from '../link/contract.ts'
-import type { PerformCall } from '../link/perform-contract.ts'
-import type { GroupCounts } from '../queue/contract.ts'
+import type { AttentionSource } from './attention-contract.ts'
 
 export interface DiagnosticEvents {
-  /**
-   * A command is about to be sent to the owner. A tracing subscriber may replace `message` with a copy that carries the
-   * trace context, and `caller` with a wrapper that observes the outcome.
-   */
-  'headrace:request': { message: CommandMessage; caller: Caller }
   /** A command was accepted or refused. Also published when an accepted command is refused later because too many commands are waiting. */
   'headrace:admission': {
     readonly app: string
     readonly command: string
     readonly answer: 'taken' | string
     readonly refused?: { readonly tenant: string; readonly id: string; readonly reason: string }
-  }
-  /** A batch was applied. `waitMs` is the time that its oldest command waited in the queue. */
-  'headrace:batch': {
-    readonly app: string
-    readonly commands: number
-    readonly ms: number
-    readonly loadMs: number
-    readonly decideMs: number
-    readonly saveMs: number
-    readonly commitMs: number
-    readonly waitMs: number
-    /** The outcome of each command in the batch. `repeated` contains the commands that already had an outcome before this batch. */
-    readonly outcomes: ReadonlyMap<{ readonly entry: Entry; readonly takenAt: number }, StoredOutcome>
-    readonly repeated: ReadonlySet<{ readonly entry: Entry }>
   }
   /** The cost of the handlers in one attempt to apply a batch, by command name. Also published for a failed attempt. */
   'headrace:costs': {
@@ -48,7 +26,6 @@ export interface DiagnosticEvents {
       readonly fallbacks: readonly { readonly reason: string; readonly count: number }[]
     }[]
   }
-  /** A command has finished with an outcome. */
   'headrace:outcome': {
     readonly app: string
     readonly command: string
@@ -77,11 +54,6 @@ export interface DiagnosticEvents {
     /** Where the app's code threw, as in the dead letter. */
     readonly stack?: string | undefined
   }
-  /**
-   * `perform` is about to be called in this process. A tracing subscriber may replace `run` with a wrapper, which must
-   * call the original once and pass on its result.
-   */
-  'headrace:perform-call': { readonly call: PerformCall; run: () => Promise<unknown> }
   /** The owner has learned how a call of `perform` ended. `failure` is null if the call succeeded. */
   'headrace:perform': {
     readonly app: string
@@ -96,7 +68,7 @@ export interface DiagnosticEvents {
   'headrace:query': { readonly app: string; readonly query: string; readonly ms: number; readonly ok: boolean }
   /** A cache has called the user's load function. `cache` is the name of the cache. The query cache of an app has the name of the app. */
   'headrace:cache-load': { readonly cache: string; readonly ms: number; readonly ok: boolean }
-  /** Startup recovery has finished. The event reports the work that recovery found. */
+  /** Startup recovery has finished. */
   'headrace:recovery': { readonly app: string; readonly queued: number; readonly redone: number; readonly ms: number }
   /** A global transaction, or one attempt of it, has ended. `branches` is the number of branches that wrote data. */
   'headrace:transaction': {
@@ -169,7 +141,7 @@ export interface DiagnosticEvents {
     readonly operation: string
     readonly attempt: number
     readonly code: string | null
-    /** The duration of the call or of the whole run that has just ended, in milliseconds. 0 if the event ends neither a call nor a run. */
+    /** The duration of the call or of the whole run that has just ended. 0 if the event ends neither a call nor a run. */
     readonly ms: number
   }
   /**
@@ -183,7 +155,7 @@ export interface DiagnosticEvents {
       readonly name: string
       readonly status: 'running' | 'parked'
       readonly count: number
-      /** The age of the oldest of these runs, in milliseconds. 0 if there are no runs. */
+      /** The age of the oldest of these runs. 0 if there are no runs. */
       readonly oldestMs: number
     }[]
   }
@@ -241,11 +213,6 @@ export interface DiagnosticEvents {
     readonly code: string | null
   }
   /**
-   * Requests the current depth of all queues in this process. Each open queue reports its depth by calling `add`
-   * synchronously, while this event is being published on its diagnostics channel.
-   */
-  'headrace:queue-look': { readonly add: (engine: string, counts: Promise<readonly GroupCounts[]>) => void }
-  /**
    * Requests what waits for an operator in this process. Each open queue, orchestrator and coordinator calls `add`
    * synchronously, while this event is being published (see `attention-sources.ts`).
    */
@@ -259,12 +226,11 @@ export interface DiagnosticEvents {
   }
 }
 
+type Notice = DiagnosticEvents['headrace:notice']
+
 export type DiagnosticName = keyof DiagnosticEvents
 
-/**
- * Keeps the channels referenced for the life of the process. Node 20 can lose the subscribers of a channel that is
- * garbage-collected and then created again.
- */
+/** Node.js references a channel without subscribers only weakly, and would create it again after each garbage collection. */
 const channels = new Map<DiagnosticName, Channel>()
 
 function channelOf(name: DiagnosticName): Channel {
@@ -276,21 +242,25 @@ function channelOf(name: DiagnosticName): Channel {
   return known
 }
 
-/** Publishes an event on a diagnostics channel. `build` creates the event, and is called only if the channel has subscribers. */
 export function publish<Name extends DiagnosticName>(name: Name, build: () => DiagnosticEvents[Name]): void {
   const target = channelOf(name)
   if (target.hasSubscribers) target.publish(build())
 }
 
-/** Returns true if the channel has subscribers. Use this check when the data for an event must be collected before `publish` is called. */
+/** Use this check when the data for an event must be collected before `publish` is called. */
 export function hasSubscribers(name: DiagnosticName): boolean {
   return channelOf(name).hasSubscribers
 }
 
-/** Subscribes to an event. Returns a function that unsubscribes. */
+/** Returns a function that unsubscribes. */
 export function listen<Name extends DiagnosticName>(name: Name, listener: (event: DiagnosticEvents[Name]) => void): () => void {
   const target = channelOf(name)
   const subscriber = (event: unknown): void => listener(event as DiagnosticEvents[Name])
   target.subscribe(subscriber)
   return () => target.unsubscribe(subscriber)
+}
+
+/** Publishes a message that an operator should read. */
+export function notify(app: string, level: Notice['level'], message: string, details?: Notice['details']): void {
+  publish('headrace:notice', () => ({ app, level, message, ...(details !== undefined && { details }) }))
 }

@@ -56,7 +56,7 @@ export const crashFaults = {
   'the epoch is not checked': [
     ['home/sqlite/last-batch-marker.js', 'where one = 1 and epoch = ? and batch = ?', 'where one = 1 and ? + ? > 0'],
   ],
-  'home commits without fsync': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'off'"]],
+  'home commits without fsync': [['home/sqlite/app-file.js', "synchronous: 'full'", "synchronous: 'off'"]],
 
   // Bugs for databases on servers, used by test/crash/servers-planted.long.test.ts and test/cluster/planted.long.test.ts.
   'a branch is prepared without its marker': [
@@ -69,21 +69,21 @@ export const crashFaults = {
   'home commits without the decision': [['home/servers/two-phase-batch.js', '[decision, ...this.#hooks', '[...this.#hooks']],
   'branches are committed before the decision': [
     [
-      'transaction/coordinator/global-transaction.js',
+      'components/transaction/coordinator/open-transaction.js',
       'const decided = await this.#decide(plan, deciding);',
       'const early = await this.#finish(plan); const decided = await this.#decide(plan, deciding);',
     ],
   ],
   'recovery treats undecided transactions as committed': [
     [
-      'transaction/coordinator/recovery.js',
+      'components/transaction/coordinator/recovery.js',
       'return this.#tryCall(log.name, pass, () => decideAbort(log, gid, names));',
       "return { gid, verdict: 'commit', participants: names, decidedAt: 0 };",
     ],
   ],
   'commit markers are never deleted': [
     [
-      'transaction/coordinator/decision-cleaner.js',
+      'components/transaction/coordinator/decision-cleaner.js',
       'this.#deleteFrom(decisionDeleted, othersOf, unavailable)',
       'this.#deleteFrom(decisionDeleted, () => [], unavailable)',
     ],
@@ -93,7 +93,7 @@ export const crashFaults = {
   // Bugs for commands that arrive through a queue, used by test/crash/queue.long.test.ts.
   'a message is acknowledged before its commit': [
     [
-      'owner/command-queue/partition.js',
+      'owner/command-queue/command-partition.js',
       'const admitting = this.#context.admit(message, delivery);',
       // Wait for the acknowledgement to complete. If it were only started, it could complete after the commit, and the bug would
       // have no effect.

@@ -30,7 +30,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a table command keeps its result although an earlier command of the batch has changed a row that the table command read.
-  'all-or-none/validation': [['owner/tables/speculative-handler-run.js', '!isSameResult(this.#cache.peek(lookup), found)', 'false']],
+  'all-or-none/validation': [['owner/tables/speculative-run.js', '!isSameResult(this.#cache.peek(lookup), found)', 'false']],
   // Bug: a batch that begins behind the previous commit does not look up its ids.
   'once/head-start': [['home/postgres/home.js', 'this.begin([], ids, true, previous)', 'this.begin([], [], true, previous)']],
   // Bug: the result that is stored in home differs from the result that the caller receives.
@@ -46,7 +46,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a node assumes for a whole minute that its cached query results are up to date with home.
   'fresh': [['cluster/cache-freshness.js', 'const ownershipCertainMs = 500;', 'const ownershipCertainMs = 60_000;']],
   // Bug: a cache load that started before a write stores its stale value in the cache.
-  'fresh/late-load': [['cache/local-namespace-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
+  'fresh/late-load': [['components/cache/local-state.js', 'return (!flight.cut &&\n            !flight.overtaken &&', 'return (true ||']],
   // Bug: only the cache keys derived from a command's input are invalidated. The keys returned with the command's decision are ignored.
   'fresh/decision': [
     [
@@ -81,7 +81,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a node that becomes a standby does not resend its pending commands to the new owner.
-  'ends': [['cluster/ownership.js', 'this.#standby.open();\n        this.#pending.resend();', 'this.#standby.open();']],
+  'ends': [['cluster/ownership-controller.js', 'this.#standby.open();\n        this.#pending.resend();', 'this.#standby.open();']],
   // Bug: the other nodes wait twice as long before they replace an owner that sends no heartbeats.
   'patience': [['cluster/election.js', 'const heartbeatTimeoutMs = 2_000;', 'const heartbeatTimeoutMs = 4_000;']],
   // Bug: the owner does not reconnect to the reader process after the reader has restarted.
@@ -99,27 +99,31 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: an event is deleted from home before it has been sent to the queue.
   'told+events': [
     [
-      'queue/outbox/relay.js',
+      'components/queue/outbox/relay.js',
       'this.#sender.send(topic, items, validUntil)',
       '(setTimeout(() => void this.#sender.send(topic, items), 500), Promise.resolve({ published: items, refused: [], blockedBy: null }))',
     ],
   ],
   // Bug: a saga does not undo a step whose response was lost.
   'undo+sagas': [
-    ['transaction/saga/saga.js', ".filter(({ name }) => state.maybe(name, 'do'))", ".filter(({ name }) => state.call(name, 'do').done)"],
+    [
+      'components/transaction/saga/saga.js',
+      ".filter(({ name }) => state.maybe(name, 'do'))",
+      ".filter(({ name }) => state.call(name, 'do').done)",
+    ],
   ],
   // Bug: a service executes a retried call again instead of detecting the duplicate.
   'barrier+sagas': [
     [
-      'transaction/http/idempotency-barrier.js',
+      'components/transaction/http/idempotency-barrier.js',
       'if (!(await insertRow(database, call, operation))) {',
       'if (!(await insertRow(database, call, operation)) && call.attempt < 2) {',
     ],
   ],
   // Bug: no listener handles the error of an idle connection that breaks.
   'no-surprise': [
-    ['connections/postgres/pool.js', "pool.on('error', () => { });", ';'],
-    ['connections/postgres/pool.js', "client.on('error', ignored);", ''],
+    ['connections/postgres/connection-pool.js', "pool.on('error', () => { });", ';'],
+    ['connections/postgres/connection-pool.js', "client.on('error', ignored);", ''],
   ],
   // Bug: an owner does not notice a database failover. It checks neither that home still has the committed batches, nor that home
   // is still on the same server.
@@ -132,19 +136,21 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
     ],
   ],
   // Bug: a commit to the home database does not wait for fsync.
-  'sync@two-files': [['home/sqlite/file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
+  'sync@two-files': [['home/sqlite/app-file.js', "synchronous: 'full'", "synchronous: 'normal'"]],
   // Bug: home stores no redo records for the changes that a batch makes to the other SQLite file.
   'redo@two-files': [['home/sqlite/commit-runner.js', 'for (const each of redo)', 'for (const each of [])']],
   // Bug: the owner does not check for duplicate command ids before it applies a batch.
   'ids@two-files': [['home/sqlite/commit-runner.js', 'outcomes: outcomes.find(ids)', 'outcomes: new Map()']],
   // Bug: after a crash, recovery rolls back every prepared transaction, even if home has recorded the decision to commit.
-  'decision@two-servers': [['transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"]],
+  'decision@two-servers': [
+    ['components/transaction/coordinator/recovery.js', 'const verdict = decision?.verdict ??', "const verdict = 'abort' ??"],
+  ],
   // Bug: when one database fails to prepare, the other databases are not rolled back.
-  'vote@two-servers': [['transaction/coordinator/global-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
+  'vote@two-servers': [['components/transaction/coordinator/open-transaction.js', 'if (rejection !== undefined)', 'if (false)']],
   // Bug: an outcome is returned before the changes are visible in every database.
   'shown@two-servers': [['home/servers/two-phase-batch.js', 'if (visible === null)', 'if (true)']],
   // Bug: recovery does not search for the prepared transactions that a crash left behind.
-  'prepared@two-servers': [['transaction/coordinator/recovery.js', 'parts === null || live.has(gid)', 'true']],
+  'prepared@two-servers': [['components/transaction/coordinator/recovery.js', 'parts === null || live.has(gid)', 'true']],
   // Bug: an owner rolls back its prepared branches after a commit that ended as 'fenced', although home may have committed.
   'fenced@home-and-server': [['home/servers/two-phase-batch.js', "new Set(['storage-failed', 'fenced'])", "new Set(['storage-failed'])"]],
   // Bug: home commits a batch without its decision.
@@ -163,7 +169,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a new owner does not hide the outcomes of the batches that it has inherited.
   'shown@home-and-server': [['owner/inherited-batches.js', 'callers.hide(outcome);', ';']],
   // Bug: a new owner does not report that home has lost batches that another server has.
-  'loss-report@home-and-server': [['home/servers/lost-batch-detector.js', 'await this.#reportHomeLoss();', '']],
+  'loss-report@home-and-server': [['home/servers/server-loss-detector.js', 'await this.#reportHomeLoss();', '']],
   // Bug: a standby that reaches a database does not replace an owner that cannot reach it.
   'patience/route@home-and-server': [['cluster/database-reachability.js', 'return isDue;', 'return false;']],
   // Bug: the follow-ups of a command that was rolled back are sent nevertheless.
@@ -181,7 +187,7 @@ export const simulationFaults: Readonly<Record<string, readonly Edit[]>> = {
   // Bug: a follow-up does not wait for the earlier commands of its key.
   'sent-order+follow-ups': [['owner/follow-ups/entry.js', 'key: keyOfFollowUp(item),', 'key: String(number),']],
   // Bug: a new owner fires the last time of a schedule again.
-  'schedule@two-files+follow-ups': [['owner/follow-ups/schedules.js', 'if (appends)', 'if (true)']],
+  'schedule@two-files+follow-ups': [['owner/follow-ups/app-schedules.js', 'if (appends)', 'if (true)']],
   // Bug: a retry of `perform` gets another id.
   'call-id+follow-ups': [
     ['owner/follow-ups/perform-call.js', 'input: value,\n            id,', 'input: value,\n            id: id.repeat(attempt),'],

@@ -17,7 +17,7 @@ const documents = [
   'SECURITY.md',
   'bench/README.md',
   ...filesOf('docs').flatMap(({ name }) => (name.startsWith('docs/images/') ? [] : [name])),
-  ...filesOf('src').flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
+  ...['src', 'test', 'scripts'].flatMap(filesOf).flatMap(({ name }) => (name.endsWith('.md') ? [name] : [])),
 ]
 
 describe('the generated pages', () => {
@@ -56,6 +56,10 @@ test('README.md has at most 900 words outside code', () => {
   expect(prose.trim().split(/\s+/).length).toBeLessThanOrEqual(900)
 })
 
+test('CONTRIBUTING.md has at most 1,500 words', () => {
+  expect(read('CONTRIBUTING.md').trim().split(/\s+/).length).toBeLessThanOrEqual(1_500)
+})
+
 describe('ARCHITECTURE.md', () => {
   test('has at most 3,000 words', () => {
     expect(read('ARCHITECTURE.md').split(/\s+/).length).toBeLessThanOrEqual(3_000)
@@ -82,7 +86,7 @@ test('CHANGELOG.md begins with the version in package.json, and has a heading fo
 })
 
 test('all metrics mentioned in the pages on capacity, monitoring and troubleshooting exist', () => {
-  const code = sources().flatMap(({ name, text }) => (/^src\/(observe|edge)\//.test(name) ? [text] : []))
+  const code = sources().flatMap(({ name, text }) => (/^src\/(operate\/observe|edge)\//.test(name) ? [text] : []))
   const text = ['capacity', 'monitoring', 'troubleshooting'].map((page) => read(`docs/operate/${page}.md`)).join('\n')
   const named = [...text.matchAll(/\bheadrace_[a-z_]+/g)].map(([name]) => name.replace(/_(?:bucket|sum|count)$/, ''))
   expect(named.length).toBeGreaterThan(9)

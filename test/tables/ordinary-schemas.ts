@@ -1,9 +1,9 @@
 /** Tests that the writes of ordinary schemas stay batched, and that a fallback remains where it is needed. */
 import { describe, expect, it } from 'vitest'
 import type { Row } from '../../src/databases/contract.ts'
-import { accept, table } from '../../src/index.ts'
-import { explainFallback } from '../../src/owner/costs/cost-diagnostics.ts'
-import type { Fallback } from '../../src/owner/costs/handler-time-accounting.ts'
+import { accept, table } from '../../src/entries/index.ts'
+import { explainFallback } from '../../src/operate/costs/cost-diagnostics.ts'
+import type { Fallback } from '../../src/owner/batch/cost-accounting.ts'
 import { collectEvents } from '../support/apps.ts'
 import { textOf } from './interpreter.ts'
 import { asOwnRole, type Engine, openDatabase, type Step, startSteps } from '../support/tables.ts'

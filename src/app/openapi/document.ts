@@ -1,6 +1,5 @@
 /**
- * Builds the OpenAPI 3.1 description that GET /openapi.json returns, from the schemas of the app's commands and
- * queries.
+ * Builds the OpenAPI 3.1 description that GET /openapi.json returns.
  *
  * Input schemas are converted with the Standard JSON Schema extension (`schema['~standard'].jsonSchema`). If the schema
  * library lacks this extension, or cannot express a schema in JSON Schema, the description allows any input.
@@ -8,15 +7,14 @@
 import type { StandardJSONSchemaV1, StandardSchemaV1 } from '@standard-schema/spec'
 import { publicQueriesOf } from '../query-access.ts'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
+import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { type AnyCommand, isInternal } from '../command.ts'
 import type { IdentifyOptions } from '../identify-caller.ts'
-import { queryParameters } from './query-parameters.ts'
 import { type AnyQuery, isCached, resultTtlMsDefault } from '../query.ts'
 import { parameters, responseHeaders, responses, schemas } from './shared-components.ts'
 
 export type JsonSchema = Record<string, unknown>
 
-/** Returns the JSON Schema of the input that a caller sends, or {} if the schema library cannot provide one. */
 export function inputSchema(schema: StandardSchemaV1): JsonSchema {
   const standard = schema['~standard'] as StandardSchemaV1.Props & Partial<StandardJSONSchemaV1.Props>
   try {
@@ -27,10 +25,7 @@ export function inputSchema(schema: StandardSchemaV1): JsonSchema {
   }
 }
 
-/**
- * Rewrites a schema's internal `$ref` pointers, so that they still resolve when the schema is embedded in the OpenAPI
- * document at `basePath`.
- */
+/** Rewrites a schema's internal `$ref` pointers, so that they still resolve when the schema is embedded at `basePath`. */
 function rebaseRefs(schema: JsonSchema, basePath: string): JsonSchema {
   const rebase = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(rebase)
@@ -74,12 +69,45 @@ function problemResponses(...codes: readonly ErrorCode[]): Record<string, JsonSc
   )
 }
 
-/** The security requirements and error codes that all authenticated routes share. */
+const asJson = (schema: unknown) => ({ content: { 'application/json': { schema } } })
+
+/** Describes the URL parameters for a query's input schema. They must match what `edge/routes/query-input.ts` parses. */
+function queryParameters(schema: Readonly<Record<string, unknown>>): object[] {
+  const { properties, required } = schema
+  if (typeof properties !== 'object' || properties === null)
+    return schema['type'] === undefined || schema['type'] === 'object'
+      ? []
+      : [{ name: '$input', in: 'query', required: false, description: 'The whole input, as JSON.', ...asJson(schema) }]
+  const fields = Object.entries(properties).map(([name, fieldSchema]: [string, unknown]) => {
+    const type = fieldOf(fieldSchema, 'type')
+    return { name, of: fieldSchema, type, memberType: type === 'array' ? fieldOf(fieldOf(fieldSchema, 'items'), 'type') : type }
+  })
+  const nameListParameter = (name: string, description: string, matching: typeof fields): object[] => {
+    const names = { type: 'array', items: { type: 'string', enum: matching.map((field) => field.name) } }
+    return matching.length === 0 ? [] : [{ name, in: 'query', required: false, description, explode: false, schema: names }]
+  }
+  return [
+    ...fields.map(({ name, of: fieldSchema, type }) => ({
+      name,
+      in: 'query',
+      required: Array.isArray(required) && required.includes(name),
+      ...(type === 'object' ? asJson(fieldSchema) : { schema: fieldSchema }),
+    })),
+    ...nameListParameter(
+      '$json',
+      'The parameters whose values are JSON, such as numbers. All other parameters are strings. A parameter that is listed here but not sent is null.',
+      fields.filter(({ memberType }) => memberType !== 'string'),
+    ),
+    ...nameListParameter(
+      '$list',
+      'The parameters that are lists, even if they are sent only once or not at all.',
+      fields.filter(({ type }) => type === 'array' || type === undefined),
+    ),
+  ]
+}
+
 interface RouteSecurity {
-  /**
-   * The OpenAPI security requirements. Each header that identifies the caller is listed as a separate alternative,
-   * because only the app knows which combination of headers it requires.
-   */
+  /** Each identifying header is a separate alternative, because only the app knows which combination it requires. */
   readonly security: { readonly security?: readonly JsonSchema[] }
   readonly codes: readonly ErrorCode[]
 }
@@ -92,10 +120,7 @@ function routeSecurityOf({ identify }: DescribedApp): RouteSecurity {
   }
 }
 
-/**
- * Describes the 200 response of a command. The list of rejection codes is incomplete, because the codes that handlers
- * pass to `reject()` are known only at compile time.
- */
+/** The list of rejection codes is incomplete, because the codes of `reject()` are known only at compile time. */
 function outcomeResponse(rejections: readonly string[]): JsonSchema {
   if (rejections.length === 0) return ref('responses', 'Outcome')
   const codes = rejections.map((code) => `\`${code}\``).join(', ')
@@ -270,10 +295,7 @@ const healthRoutes = {
   },
 }
 
-/**
- * Removes the health and metrics routes from a serialized OpenAPI description. Used by a server that serves these
- * routes on another port.
- */
+/** Removes the health and metrics routes, for a server that serves them on another port. */
 export function withoutHealth(text: string): string {
   const document = JSON.parse(text) as { readonly paths: object }
   const paths = Object.entries(document.paths).filter(([path]) => !Object.hasOwn(healthRoutes, path))
@@ -287,7 +309,7 @@ export interface DescribedApp {
   readonly identify: Pick<IdentifyOptions, 'headers'> | null
 }
 
-/** Builds the complete OpenAPI document of an app. All paths are relative to `prefix`. */
+/** All paths are relative to `prefix`. */
 export function describeApp(app: DescribedApp, prefix: string): JsonSchema {
   const commands = [...app.commands.values()].filter((command) => !isInternal(command))
   const queries = publicQueriesOf(app.queries)

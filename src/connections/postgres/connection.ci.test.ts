@@ -3,14 +3,14 @@ import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../databases/postgres/database.ts'
-import { type PostgresPool, postgresLocks } from '../../lock/postgres/engine.ts'
-import { postgresFenced, postgresFenceSql } from '../../lock/postgres/fence.ts'
-import { postgresQueue } from '../../queue/postgres/engine.ts'
-import { interceptedUrl } from '../../queue/test-support/protocol-proxy.ts'
+import { type PostgresPool, postgresLocks } from '../../components/lock/postgres/engine.ts'
+import { postgresFenced, postgresFenceSql } from '../../components/lock/postgres/fence.ts'
+import { postgresQueue } from '../../components/queue/postgres/engine.ts'
+import { interceptedUrl } from '../../../test/support/queue/protocol-proxy.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { PostgresListener } from './listener.ts'
-import { ConnectionPool } from './pool.ts'
+import { ConnectionPool } from './connection-pool.ts'
 import { readOnlyCheckIntervalMs } from '../read-only-server.ts'
 
 const missing = serverMissing('postgres')
@@ -214,7 +214,7 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
     const text = 'select 1'
     for (let copy = 0; copy < 2; copy++) {
       vi.resetModules()
-      const copied = await import('./pool.ts')
+      const copied = await import('./connection-pool.ts')
       const connection = await copied.ConnectionPool.wrap(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).acquire()
       await connection
         .sendPipeline([{ text, values: [], cacheable: true, rows: true }], 'call', timeoutMs)

@@ -2,7 +2,7 @@
  * Defines `postgres(name, …)`, which declares a named PostgreSQL database for an app or a transaction coordinator. The
  * returned handle connects only on demand.
  */
-import { ConnectionPool } from '../../connections/postgres/pool.ts'
+import { ConnectionPool } from '../../connections/postgres/connection-pool.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { ConnectOptions, Participant, ParticipantHandle } from '../participant-contract.ts'
 import { missingUrlError } from '../sql/database-options.ts'
@@ -13,15 +13,20 @@ import { sessionSettingsSql } from './session-settings.ts'
 import { columnTypes } from './methods/values.ts'
 import { tableCatalog } from './catalog/declared-tables.ts'
 
-/**
- * The number of extra connections for transaction management calls such as COMMIT PREPARED, in addition to one
- * connection per transaction.
- */
+/** The connections for calls such as COMMIT PREPARED, in addition to one connection per transaction. */
 const auxiliaryMax = 2
 
 /**
- * Declares a PostgreSQL database with the given name. Throws 'option-invalid' or 'option-unknown' if the name or the
- * options are not valid.
+ * Declares a PostgreSQL database for an app or a coordinator.
+ *
+ * ```ts
+ * const shop = postgres('shop', {
+ *   url: process.env.SHOP_URL, // postgres://user:password@host:5432/shop
+ *   schema: 'create table if not exists stock (sku text primary key, units integer not null)',
+ * })
+ * ```
+ *
+ * Throws 'option-invalid' or 'option-unknown' if the name or the options are not valid.
  */
 export function postgres<const Name extends string>(name: Name, options: PostgresOptions): ParticipantHandle<Name> {
   const resolved = resolveOptions(name, options)

@@ -33,8 +33,16 @@ export interface SqliteTransactionsOptions {
 
 export interface SqliteTransactions {
   /**
-   * Runs `run` in a transaction, and commits with `synchronous=FULL`. Rolls back if `run` or any of its statements
-   * fails.
+   * Runs `run` in a transaction, and commits with `synchronous=FULL`.
+   *
+   * ```ts
+   * await transact(async (database) => {
+   *   await database.addMany('stock', 'sku', [{ sku: 'tea', units: -1 }])
+   *   await database.insertMany('orders', [{ id, sku: 'tea', buyer: 'ann' }])
+   * })
+   * ```
+   *
+   * Rolls back if `run` or any of its statements fails.
    *
    * A call from inside another transaction of this object runs after that outer transaction. The nested call rejects
    * with 'transaction-nested' if the outer transaction is still open after `timeoutMs`, whether or not the call is
@@ -50,13 +58,22 @@ export interface SqliteTransactions {
   close(): void
 }
 
-/**
- * The maximum wait for earlier transactions of the same `SqliteTransactions` object. `timeoutMs` does not apply to this
- * wait, because handlers may run for a long time.
- */
+/** `timeoutMs` does not apply to the wait for earlier transactions, because handlers may run for a long time. */
 const queueWaitMsMax = 600_000
 
-/** Opens a SQLite file for running transactions. Throws 'data-unreadable' or 'sql-failed' if the file cannot be opened or set up. */
+/**
+ * Opens a SQLite file for running transactions.
+ *
+ * ```ts
+ * const { transact } = sqliteTransactions({
+ *   file: './data/shop.sqlite',
+ *   schema: 'create table if not exists stock (sku text primary key not null, units integer not null)',
+ * })
+ * await transact((database) => database.insertMany('stock', [{ sku: 'tea', units: 5 }]))
+ * ```
+ *
+ * Throws 'data-unreadable' or 'sql-failed' if the file cannot be opened or set up.
+ */
 export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTransactions {
   checkNames('sqliteTransactions', options, ['file', 'schema', 'timeoutMs'])
   const { file, schema, timeoutMs = 5_000 } = options
@@ -70,8 +87,8 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   const methods = new DatabaseMethods(file, writer.database)
   const mutex = new Semaphore(1)
   /**
-   * Detects nested transactions. Inside a transaction, this `AsyncLocalStorage` holds a promise that resolves when that
-   * transaction ends. `AsyncLocalStorage` slows down every promise, so it is disabled between transactions.
+   * Inside a transaction, holds a promise that resolves when that transaction ends. The storage is disabled between
+   * transactions, because it slows down every promise.
    */
   const enclosing = new AsyncLocalStorage<Promise<void>>()
   const wait = { gid: null, waitMs: timeoutMs }
@@ -93,8 +110,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
     const outerEnd = enclosing.getStore()
     const acquired = mutex.acquire()
     try {
-      // A transaction that is started inside another one is not refused immediately, because it can succeed if the outer
-      // transaction ends in time.
+      // A nested transaction is not refused immediately, because it can succeed if the outer transaction ends in time.
       if (outerEnd !== undefined) await withTimeout(lifetime.untilClosed(outerEnd), timeoutMs, refuseNested)
       await withTimeout(lifetime.untilClosed(acquired), queueWaitMsMax, throwQueueTimeout)
     } catch (error) {
@@ -114,8 +130,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
         const handle = writeHandle(async (call) => {
           if (hasEnded) throw new HeadraceError('transaction-closed')
           writer.check()
-          // SQLite rolls back the whole transaction on some errors. A later statement would then run in autocommit mode, and be
-          // committed without the rest of the transaction.
+          // SQLite rolls back the whole transaction on some errors. A later statement would then be committed on its own.
           if (!writer.database.isTransaction) throw failure
           try {
             return methods.run(call)

@@ -30,13 +30,13 @@
  */
 import { maxHeaderSize, type Server } from 'node:http'
 import type { FastifyInstance, FastifyPluginAsync } from 'fastify'
-import { guardAdminRoutes, type GuardOptions } from '../../admin/access-control.ts'
+import { guardAdminRoutes, type GuardOptions } from '../../operate/admin/access-control.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import type { Link } from '../../link/contract.ts'
-import { diagnose } from '../../link/app-health-diagnostics.ts'
-import { inspectDeadLetters } from '../../link/dead-letters/inspect.ts'
+import { diagnose } from '../../operate/doctor/app-health-diagnostics.ts'
+import { inspectDeadLetters } from '../../operate/dead-letters/inspect.ts'
 import { forward } from '../../link/forward.ts'
-import { inspectNodes } from '../../link/nodes/inspect.ts'
+import { inspectNodes } from '../../operate/nodes/inspect.ts'
 import type { Edge } from '../edge.ts'
 import { listWatchers } from '../watch/inspect.ts'
 import { pageOf, parseWholeNumber, type QueryParameters } from './admin-parameters.ts'
@@ -62,14 +62,14 @@ export interface AdminOptions extends GuardOptions {
   readonly callers?: Server | undefined
 }
 
-/** Registers the admin routes. Throws 'option-invalid' if the token is too short. */
+/** Throws 'option-invalid' if the token is too short. */
 export const adminRoutes: FastifyPluginAsync<AdminOptions> = async (fastify, options) => {
   fastify.addHook('onRequest', async (_request, reply) => void reply.header('cache-control', 'no-store'))
   guardAdminRoutes(fastify, { token: options.token })
   addAdminRoutes(fastify, options)
 }
 
-/** Adds the admin routes to an encapsulated Fastify instance. The caller must have protected the instance. */
+/** `fastify` must be an encapsulated instance that the caller has protected. */
 export function addAdminRoutes(fastify: FastifyInstance, { link, edge, pluginPrefix, callers = fastify.server }: AdminOptions): void {
   fastify.setErrorHandler((error, _request, reply) =>
     sendProblem(reply, reportProblem(asHeadraceError(error), fastify.log, 'an admin request failed')),

@@ -3,18 +3,17 @@
  * so a command that hangs or crashes takes the server down. For an app file, the app runs in separate processes
  * (`src/process`), so such a command only delays requests.
  */
-import type { App } from '../../app/contract.ts'
+import type { App } from '../../process/app-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { forward } from '../../link/forward.ts'
 import { StopDeadline } from '../../link/stop-deadline.ts'
-import { logEvents, type Logger } from '../../observe/log.ts'
-import { createMetrics } from '../../observe/metrics.ts'
+import { logEvents, type Logger } from '../../operate/observe/log.ts'
+import { createMetrics } from '../../operate/observe/metrics.ts'
 import { NodeProcesses } from '../../process/node-processes.ts'
 import { packageRoot } from '../../process/package-info.ts'
-import type { ServedApp } from '../contract.ts'
+import type { ServedApp } from '../../process/served-app-contract.ts'
 import { describeApp } from '../../app/openapi/document.ts'
 
-/** An app object, the path of a file that exports an app, or an existing `ServedApp`. */
 export type Servable = App | string | ServedApp
 
 export function toServedApp(app: Servable, log: Logger): ServedApp {
@@ -25,8 +24,8 @@ export function toServedApp(app: Servable, log: Logger): ServedApp {
 }
 
 /**
- * Wraps an app object, and adds the operations that return the metrics and the OpenAPI document to its link. They are
- * added here because the owner itself cannot provide the metrics or the app's schemas.
+ * Adds the operations for the metrics and the OpenAPI document, because the owner cannot provide the metrics or the
+ * app's schemas.
  */
 function wrapAppObject(app: App, log: Logger): ServedApp {
   const { definition, link } = app

@@ -13,8 +13,8 @@
  */
 import type { Socket } from 'node:net'
 import { fastify as createFastify, type FastifyBaseLogger, type FastifyInstance } from 'fastify'
-import type { GuardOptions } from '../../admin/access-control.ts'
-import type { App } from '../../app/contract.ts'
+import type { GuardOptions } from '../../operate/admin/access-control.ts'
+import type { App } from '../../process/app-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { StopDeadline } from '../../link/stop-deadline.ts'
 import { pause } from '../../std/async/backoff.ts'
@@ -37,14 +37,23 @@ import { type ResolvedServerOptions, resolveServerOptions, type ServerOptions } 
 import { withoutRequestLog } from './request-log.ts'
 import { adminRoutes } from '../routes/admin.ts'
 import { handleAllErrors, refuseUnknownRoutes, registerRoutes } from '../routes/routes.ts'
-import type { ServedApp } from '../contract.ts'
+import type { ServedApp } from '../../process/served-app-contract.ts'
 import { type Servable, toServedApp } from './app-adapter.ts'
 import { FastPath } from '../fast-path/fast-path.ts'
 
 export interface CreateServerOptions extends ServerOptions {
   /** A pino logger or a compatible logger. Default: JSON lines on standard output, at the level `logLevel`. */
   readonly logger?: FastifyBaseLogger | undefined
-  /** Called before the server listens, to register additional routes or hooks, such as operator routes or authentication hooks. */
+  /**
+   * Called before the server listens, to register additional routes or hooks, such as operator routes or authentication
+   * hooks.
+   *
+   * ```ts
+   * register(fastify) {
+   *   fastify.get('/version', async () => ({ version: process.env.APP_VERSION }))
+   * },
+   * ```
+   */
   readonly register?: ((fastify: FastifyInstance, link: Link) => void) | undefined
   /**
    * The console is at /console/ on the operations port. Without that port, or if this option is true or an object, it
@@ -80,7 +89,18 @@ interface BuiltServer {
   readonly edge: Promise<Edge>
 }
 
-/** Creates a Fastify instance with the app's routes. The instance is not listening yet, and it neither starts nor stops the app. */
+/**
+ * Creates a Fastify instance with the app's routes.
+ *
+ * ```ts
+ * const server = createServer(app)
+ * server.addHook('onClose', () => app.stop())
+ * await app.start()
+ * await server.listen({ port: 8080 })
+ * ```
+ *
+ * The instance is not listening yet, and it neither starts nor stops the app.
+ */
 export function createServer(app: App, options: CreateServerOptions = {}): FastifyInstance {
   const { fastify, served } = build(app, options)
   onListening(fastify.server, (url) => served.listens(url))
@@ -113,7 +133,7 @@ function build(
     return503OnClosing: false,
     forceCloseConnections: 'idle',
     ...(logger === undefined ? { logger: { level: options.logLevel, hooks: escapingLogHooks } } : { loggerInstance: logger }),
-    // All requests share one logger. Creating a child logger per request would cost more than all other work for a small request.
+    // A child logger per request would cost more than all other work for a small request.
     childLoggerFactory: (parent) => parent,
     ...withoutRequestLog(),
     ...(hasSchemas ? {} : withoutSchemas),
@@ -151,9 +171,17 @@ function build(
 }
 
 /**
- * Serves the app over HTTP. Starts listening, starts the app if it is not running yet, and resolves when the app
- * accepts commands. Throws 'option-unknown', 'option-invalid', 'listen-failed', or any error from starting the app.
- * Throws 'app-invalid' if the app has failed or was stopped.
+ * Serves the app over HTTP.
+ *
+ * ```ts
+ * const server = await serve(app, { port: 8080 })
+ * closeOnSignals(server)
+ * console.log(server.url)
+ * ```
+ *
+ * Starts listening, starts the app if it is not running yet, and resolves when the app accepts commands. Throws
+ * 'option-unknown', 'option-invalid', 'listen-failed', or any error from starting the app. Throws 'app-invalid' if the
+ * app has failed or was stopped.
  */
 export function serve(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
   return serveWith(app, options, { hasFastPath: false })
@@ -168,7 +196,6 @@ export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Pr
 }
 
 interface InternalOptions {
-  /** See `serveWithFastPath`. */
   readonly hasFastPath: boolean
   /** Serves /admin on the clients' port. */
   readonly admin?: GuardOptions | undefined

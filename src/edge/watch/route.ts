@@ -17,7 +17,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Edge } from '../edge.ts'
 import { endIfRefused } from './event-output.ts'
 
-/** The maximum time that the hooks and `identify` may take for a copy, in milliseconds. */
+/** The maximum time that the hooks and `identify` may take for a copy. */
 const checkMsMax = 30_000
 
 /** If one of these headers is repeated, Node.js keeps the first value. */
@@ -25,7 +25,18 @@ const singleValued = new Set(['authorization', 'proxy-authorization', 'host', 'r
 
 const checks = new WeakMap<object, Deferred<QueryMessage>>()
 
-/** Returns true if Headrace has repeated this request to check the access of a live query. A rate limiter should not count it. */
+/**
+ * Returns true if Headrace has repeated this request to check the access of a live query.
+ *
+ * ```ts
+ * server.addHook('onRequest', async (request, reply) => {
+ *   if (isAccessCheck(request)) return
+ *   if (isOverLimit(request.ip)) return reply.code(429).send()
+ * })
+ * ```
+ *
+ * A rate limiter should not count it.
+ */
 export function isAccessCheck(request: { readonly raw: object }): boolean {
   return checks.has(request.raw)
 }

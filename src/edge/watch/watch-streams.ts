@@ -2,17 +2,19 @@
 import { parse } from 'node:querystring'
 import type { FastifyBaseLogger } from 'fastify'
 import type { Registry } from 'prom-client'
-import type { QueryMessage, Sender, WatchRequest } from '../../link/contract.ts'
+import type { QueryMessage, WatchRequest } from '../../link/contract.ts'
+import type { Sender } from '../../app/identify-caller.ts'
 import { forward } from '../../link/forward.ts'
-import { addWatchMetrics } from '../../observe/watch-metrics.ts'
+import { addWatchMetrics } from '../../operate/observe/watch-metrics.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
 import { Subscriptions } from '../../watch/subscriptions.ts'
 import { checkTicket, issueTicket } from '../../watch/ticket.ts'
 import type { IdentityCache } from '../admission/identity-cache.ts'
-import { type Stream, StreamSlots } from '../admission/open-stream-limiter.ts'
-import type { LimitedServer, ServedApp } from '../contract.ts'
+import { type Stream, StreamSlots } from '../admission/stream-slots.ts'
+import type { ServedApp } from '../../process/served-app-contract.ts'
+import type { LimitedServer } from '../server/connection-limit.ts'
 import type { EdgeLimits } from '../options.ts'
 import { asHeadraceError, type Problem, reportProblem, sendProblem } from '../routes/problem-document.ts'
 import { parseQueryInput } from '../routes/query-input.ts'
@@ -81,7 +83,6 @@ export class WatchStreams implements StreamHost, SharedHost {
     this.subscriptions = new Subscriptions(served.link, () => served.limits, onLag)
   }
 
-  /** Identifies the caller, and reads the query and its input. */
   async messageOf(request: NamedRequest): Promise<QueryMessage> {
     const sender = await this.#identify(request)
     const input = parseQueryInput(request.query as Record<string, unknown>, this.#dependencies.served.limits.jsonDepthMax)
@@ -100,7 +101,7 @@ export class WatchStreams implements StreamHost, SharedHost {
     return this.messageOf({ ...request, url: `/queries/${target}`, params: { name }, query: parse(search) })
   }
 
-  /** Responds to the request. Never rejects. */
+  /** Never rejects. */
   async open(
     request: NamedRequest,
     reply: Reply,

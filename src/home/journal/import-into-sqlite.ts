@@ -7,13 +7,13 @@
  * order and may already have been resent.
  */
 import { dirname } from 'node:path'
-import { DecisionTable } from '../../databases/sqlite/system-tables/decisions.ts'
+import { DecisionTable } from '../../databases/sqlite/system-tables/decision-table.ts'
 import { makeFolder } from '../../std/os/private-files.ts'
 import type { DeadLetter, Entry, StoredOutcome } from '../contract.ts'
 import { appFilesOf, serverNamesOf } from '../file-locations.ts'
 import { refuseOtherQueue } from '../command-queue-check.ts'
 import { checkIntegrity } from '../sqlite/integrity-check.ts'
-import { AppFile } from '../sqlite/file.ts'
+import { AppFile } from '../sqlite/app-file.ts'
 import { lockHomeAfterReaders } from '../sqlite/lock.ts'
 import { insertMarker, type FileMarker, updateMarker } from '../sqlite/last-batch-marker.ts'
 import { writeClaim, writeLocations } from '../sqlite/database-locations.ts'
@@ -21,11 +21,11 @@ import { Records } from '../sqlite/records/records.ts'
 import { finishReplacement } from '../sqlite/backup/atomic-replace.ts'
 import { journalNoteOf, noteOf, outcomesMaxNote } from '../servers/recovery.ts'
 import type { JournalImport, ImportTarget } from './import-contract.ts'
-import { warn } from './open.ts'
 import { filesBehind, redoFiles } from './redo.ts'
 import { homeTables } from '../sqlite/tables.ts'
 import { eraseHome } from '../sqlite/vanished-tables.ts'
 import { runSqliteSteps } from '../../connections/sqlite/migration-steps.ts'
+import { notify } from '../../std/diagnostics.ts'
 
 export const importIntoSqlite: ImportTarget = async (journalImport) => {
   const { home, others } = appFilesOf(journalImport.options)
@@ -85,11 +85,12 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   const { path } = journal.file
   const behind = filesBehind(journal, [home, ...others])
   if (behind.length > 0) {
-    // Skip the import of the old version's journal. The SQLite files have changed since the journal was written, so its redo
-    // could apply work twice. Without the redo, the imported outcomes would report writes that no file contains.
+    // The files have changed since the journal was written, so its redo could apply work twice. Without the redo, the
+    // imported outcomes would report writes that no file contains. So skip the import.
     const why = `a crash prevented its last batches from reaching ${behind.join(', ')}, and the app has run without them`
-    warn(
-      options,
+    notify(
+      options.app,
+      'warn',
       `${path} is left alone (${journal.contents}): ${why}. Its ids count as new. Keep the file, because it has the only copy of those batches.`,
     )
     return false
@@ -106,10 +107,7 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
     records.dead.insert(unknown.map((deadLetter) => ({ ...shiftPosition(deadLetter), blocks: false })))
     deadLetterCount += unknown.length
   }
-  /**
-   * Imports a page of outcomes from the journal (the state file of version 0.1.0). If home has a waiting or failed
-   * command with the same id, that command was resent, and the journal's outcome applies to it.
-   */
+  /** If home has a waiting or failed command with the same id, it was resent, and the journal's outcome applies to it. */
   const insertOutcomes = (page: readonly StoredOutcome[]): void => {
     const decided = records.outcomes.find(page.map(({ id }) => id))
     const applicable = page.filter(({ id, status }) =>
@@ -128,7 +126,7 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   await inTransaction(journalImport, home, async () => {
     runSqliteSteps(home.database, homeTables, home.path)
     const writePages = pageWriter(journalImport, home)
-    // Import dead letters before outcomes. Each dead letter has an outcome in the journal, which would make its id look already known.
+    // Dead letters go first. Each has an outcome in the journal, which would make its id look already known.
     await writePages(journal.deadLetters(), insertDeadLetters)
     await writePages(journal.outcomes(), insertOutcomes)
     for (const parked of [false, true]) await writePages(journal.commands(parked), (page) => insertDeadLetters(page.map(deadLetterOf)))
@@ -137,8 +135,9 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
     updateMarker(home, { batch: mark.batch + 1, position: before + journal.position })
   })
   const twice = 'a command that was sent again meanwhile may have been applied twice'
-  warn(
-    options,
+  notify(
+    options.app,
+    'warn',
     `The app has run without ${path}: ${twice}. New dead letters, including the commands that were still waiting: ${deadLetterCount}.`,
   )
   return true

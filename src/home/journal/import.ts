@@ -17,20 +17,18 @@
 import type { Decision } from '../../databases/participant-contract.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { gidPrefix } from '../../transaction/coordinator/global-transaction-id.ts'
+import { gidPrefix } from '../../components/transaction/coordinator/global-transaction-id.ts'
 import type { HomeOptions } from '../contract.ts'
 import { homeServerOf, isOnServer } from '../file-locations.ts'
 import { decisionsMax, resolveBranches } from '../move/resolve-branches.ts'
 import { deploymentOf } from '../servers/recovery.ts'
 import type { JournalImport } from './import-contract.ts'
 import { importIntoSqlite } from './import-into-sqlite.ts'
-import type { Journal } from './legacy-journal-file.ts'
-import { openLockedJournal, warn } from './open.ts'
+import type { Journal } from './journal.ts'
+import { openLockedJournal } from './open.ts'
+import { notify } from '../../std/diagnostics.ts'
 
-/**
- * Imports the journal (the state file of version 0.1.0) into home, if the data directory has one. If the data is
- * unusable, throws the same error as a normal start would.
- */
+/** Does nothing without a journal. If the data is unusable, throws the same error as a normal start would. */
 export async function importJournal(options: HomeOptions, outcomesMax: number): Promise<void> {
   const owned = await openLockedJournal(options.dataDir)
   try {
@@ -49,8 +47,9 @@ async function runImport(journalImport: JournalImport): Promise<void> {
   if (home === null) return
   crashPoint('journal.after-decision')
   await journal.setState('taken', options.databases)
-  warn(
-    options,
+  notify(
+    options.app,
+    'warn',
     `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/operate/upgrading.md says what has changed since the version that wrote it, such as the default of handlerTimeoutMs.`,
   )
 }

@@ -15,7 +15,7 @@ import { randomInt } from 'node:crypto'
 import type { PipelineStatement, Result } from '../../connections/postgres/pipeline.ts'
 import type { DecisionLog } from '../../databases/participant-contract.ts'
 import { decisionPart } from '../../databases/postgres/system-tables/statements.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { PostgresBranch } from '../../databases/postgres/branch.ts'
 import { holdEpochLock } from '../../databases/postgres/epoch-locks.ts'
@@ -27,7 +27,7 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import type { DeadItem } from '../../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../../components/queue/outbox/feed-contract.ts'
 import {
   type Batch,
   type BlockedKey,
@@ -41,6 +41,7 @@ import {
   type HistoryStore,
   type Home,
   type HomeCounts,
+  type LiveCounts,
   type HomeOptions,
   type KnownId,
   type DeadLetterPage,
@@ -64,9 +65,9 @@ import type { FollowUpChanges, FollowUpStore } from '../follow-up-contract.ts'
 import { otherServersOf, serverNamesOf } from '../file-locations.ts'
 import { closeWithTimeout } from '../servers/recovery.ts'
 import { PostgresBatch } from './batch.ts'
-import { CommitChanges, type WriteRotation } from './commit-statement-collector.ts'
+import { CommitChanges, type WriteRotation } from './commit-changes.ts'
 import { decisionLog } from './decision-log.ts'
-import { OutcomeExpiry } from './expiry.ts'
+import { OutcomeExpiry } from './outcome-expiry.ts'
 import { type FencedWriter, runLongRead } from './fenced-writer.ts'
 import { followUpReads } from './follow-ups.ts'
 import { historyReads } from './history.ts'
@@ -76,19 +77,15 @@ import { type RunQuery, outcomesOf, PostgresOutcomes } from './outcomes.ts'
 import { locatorReader } from './id-fingerprint-loader.ts'
 import { type SealedHome, SealedOutcomes } from './sealed-outcomes.ts'
 import * as sql from './statements.ts'
-import { outcomeCountOf } from './table-rotation.ts'
 import { UnfinishedBatches } from './unfinished-batches.ts'
 
-/**
- * How often the owner looks for id fingerprints (hashes of command ids) to save, in milliseconds. Fingerprints are
- * saved for each completed segment (group of consecutive outcomes) of an outcome table.
- */
+/** How often the owner looks for a completed segment whose fingerprints it can save (see outcomes.ts). */
 const pagesEveryMs = 1_000
-/** How often an idle owner removes the finished batches from home, so that their query results are cached again, in milliseconds. */
+/** How often an idle owner removes the finished batches from home, so that their query results are cached again. */
 const finishedEveryMs = 250
 /**
- * How long an inherited batch waits for a database that this version of the app does not have, in milliseconds. During
- * a deployment, a node that has the database takes over within this time. Otherwise the database has left the app.
+ * How long an inherited batch waits for a database that this version of the app does not have. During a deployment, a
+ * node that has the database takes over within this time. Otherwise the database has left the app.
  */
 const unknownDatabaseMsMax = 60_000
 /**
@@ -120,6 +117,7 @@ export class PostgresHome implements DecidingHome {
   readonly lastAttempted: Entry | null
   readonly lastBatchSize: number | null
   readonly followUps: FollowUpStore
+  readonly liveCounts: LiveCounts
   readonly history: HistoryStore
   readonly #app: string
   readonly #participant: PostgresParticipant
@@ -161,7 +159,25 @@ export class PostgresHome implements DecidingHome {
     this.#outcomes = new PostgresOutcomes(identity, writer.row.rotation)
     const [lifetime, outcomes] = [this.#lifetime, this.#outcomes]
     const write: WriteRotation = (build) => this.#write(async (changes) => ({ result: undefined, rotation: await build(changes) }))
-    this.#expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
+    const expiry = new OutcomeExpiry({ app, participant, writer, outcomes, retentionMs, read: this.#runQuery, write })
+    this.#expiry = expiry
+    this.liveCounts = {
+      get outcomes() {
+        return expiry.outcomeCount
+      },
+      get dead() {
+        return writer.counts.dead
+      },
+      get events() {
+        return writer.counts.events
+      },
+      get deadEvents() {
+        return writer.counts.deadEvents
+      },
+      get followUps() {
+        return writer.counts.followUps
+      },
+    }
     const source = { app, identity, participant, writer, lifetime }
     detach(this.#runInBackground(outcomes.load(locatorReader(source), () => lifetime.untilClosed(endOfTurn()))))
     this.#sealed = new SealedOutcomes(source, sealed, retentionMs, options.partition)
@@ -190,7 +206,7 @@ export class PostgresHome implements DecidingHome {
     try {
       await this.probe()
       const message = `Another database has seen a later owner than PostgreSQL '${this.#participant.name}' knows of. Home was restored or has failed over, or a copy of home uses the same database. This node takes over again.`
-      publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message }))
+      notify(this.#app, 'warn', message)
     } catch {
       // Normally the later owner exists, and has fenced this owner. Otherwise the next owner gets the same refusal.
     }
@@ -207,12 +223,12 @@ export class PostgresHome implements DecidingHome {
     for (const database of new Set(this.inherited.flatMap(({ databases }) => databases))) {
       if (otherServersOf(options).some(({ name }) => name === database)) continue
       const message = `The last batch that wrote to database '${database}' may still be prepared there, but the app no longer has that database. The outcomes of the batch are reported anyway. An owner whose app has the database would commit the batch there.`
-      publish('headrace:notice', () => ({ app: this.#app, level: 'warn', message, details: { database } }))
+      notify(this.#app, 'warn', message, { database })
       this.markRecovered(database)
     }
   }
 
-  /** Awaits a background task. Ignores the task's error if home has been closed or has failed. */
+  /** Ignores the task's error if home has been closed or has failed. */
   async #runInBackground(work: Promise<void>): Promise<void> {
     try {
       await work
@@ -226,10 +242,7 @@ export class PostgresHome implements DecidingHome {
     return this.#writer.row.batch
   }
 
-  /**
-   * Marks the current connections as possibly dead. Returns a function that closes the connections that are still
-   * waiting for a response and have received no data since this call.
-   */
+  /** See `ConnectionPool.markSuspect`. */
   markConnectionsSuspect(): () => void {
     return this.#participant.doubt()
   }
@@ -327,10 +340,7 @@ export class PostgresHome implements DecidingHome {
     }
   }
 
-  /**
-   * Sends a batch's first request to PostgreSQL, which looks up the batch's command ids. Sends more requests if the
-   * lookups do not fit into one.
-   */
+  /** Sends a batch's first message, which looks up its ids. Sends more messages if the lookups do not fit into one. */
   async #readKnownIds(branch: PostgresBranch, ids: readonly string[], mayDefer: boolean): Promise<Pick<Batch, 'outcomes' | 'waiting'>> {
     const { row, counts } = this.#writer
     const pendingParts = [
@@ -372,7 +382,7 @@ export class PostgresHome implements DecidingHome {
   async counts(): Promise<HomeCounts> {
     this.#writer.throwIfFailed()
     const { lastEvent: _, ...cached } = this.#writer.counts
-    const counts = { ...noCounts, ...cached, outcomes: outcomeCountOf(this.#writer.row.rotation) }
+    const counts = { ...noCounts, ...cached, outcomes: this.#expiry.outcomeCount }
     if (counts.waiting === 0) return counts
     const [first] = await this.#lookup(sql.oldestCommand())
     return { ...counts, oldestAcceptedAt: sql.entriesIn(first)[0]?.acceptedAt ?? null }
@@ -523,7 +533,7 @@ export class PostgresHome implements DecidingHome {
       try {
         await withTimeout(this.#leave(successor), this.#statementTimeoutMs)
       } catch (error) {
-        // A failure to close cleanly can be ignored. Every acknowledged write is already in home, and the next start continues from there.
+        // Every acknowledged write is already in home, so a failure to close cleanly can be ignored.
         if (!HeadraceError.is(error)) throw error
       } finally {
         this.#writer.fail(homeClosedError())
@@ -534,7 +544,7 @@ export class PostgresHome implements DecidingHome {
 
   async #leave(successor: string | undefined): Promise<void> {
     await this.#batch?.batch.abort()
-    // The commit that releases home waits for any write that is in progress, because the callers of that write must receive its result.
+    // This commit waits for any write in progress, because the callers of that write must receive its result.
     await this.#commit(async (changes) => {
       if (successor !== undefined) changes.add(sql.setSuccessor(successor))
       crashPoint('leave.before-commit')
@@ -543,10 +553,7 @@ export class PostgresHome implements DecidingHome {
     crashPoint('leave.after-commit')
   }
 
-  /**
-   * Reads committed data. Retries if the server is briefly unavailable, because a caller that requests an outcome
-   * prefers a delay to an error.
-   */
+  /** Retries while the server is briefly unavailable, because a caller that requests an outcome prefers a delay to an error. */
   #read(...parts: PipelineStatement[]): Promise<Rows> {
     return this.#rowsOf(() => this.#participant.query(parts))
   }
@@ -562,10 +569,7 @@ export class PostgresHome implements DecidingHome {
     })
   }
 
-  /**
-   * Replaces each stored command at the given positions with the version that the callback `changed` returns for it,
-   * and parks that version.
-   */
+  /** Replaces each of these stored commands with the result of `changed`, and parks it. */
   #updateCommands(positions: readonly number[], changed: (entry: Entry) => Entry, rowChange: Partial<sql.HomeRow> = {}): Promise<void> {
     return this.#write(async (changes) => {
       if (positions.length === 0) return { result: undefined, ...rowChange }
@@ -596,9 +600,9 @@ export class PostgresHome implements DecidingHome {
     try {
       this.#writer.throwIfFailed()
       const changes = new CommitChanges(this.#writer.counts)
-      // Acquire the advisory lock that contains this owner's epoch first, so that the next owner can find and terminate this
-      // session. If this machine loses power while sending the pipelined statements, the server waits for the rest of them while
-      // rows stay locked.
+      // Acquire the epoch's lock first, so that the next owner can find and terminate this session. If this machine
+      // loses power while sending the pipelined statements, the server waits for the rest of them while rows stay
+      // locked.
       changes.add(holdEpochLock(this.#lock, this.#writer.row.epoch))
       const { result, ...rowChange } = await build(changes)
       branch = await this.#writer.begin(lockTimeoutMs)

@@ -20,15 +20,14 @@ import { isRetryable, retry } from '../../std/async/retry.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { AppCoordinator } from '../../transaction/coordinator/coordinator.ts'
-import { parseGid } from '../../transaction/coordinator/global-transaction-id.ts'
+import type { AppCoordinator } from '../../components/transaction/coordinator/coordinator.ts'
+import { parseGid } from '../../components/transaction/coordinator/global-transaction-id.ts'
 import { tagUnavailable } from '../batch-failures.ts'
 import type { HomeOptions } from '../contract.ts'
 import { claim, retryWhileUnavailable } from './recovery.ts'
 
-/** How long the new owner of a shared home waits for a server before it goes on without that server, in milliseconds. */
+/** How long the new owner of a shared home waits for a server before it goes on without that server. */
 const waitMsMax = 2_000
-/** The first and the longest pause between two attempts in the background, in milliseconds. */
 const retryBaseMs = 20
 const retryMsMax = 500
 

@@ -14,7 +14,7 @@ const nothing = {
   oldestAcceptedAt: null,
 }
 const admissionOf = (overrides: AppOptions = {}): AdmissionControl =>
-  new AdmissionControl(resolveOptions({ batchCommandsMax: 100, ...overrides }, {}), nothing)
+  new AdmissionControl(resolveOptions({ batchCommandsMax: 100, ...overrides }, {}), nothing, nothing)
 
 describe('the expected wait', () => {
   it('is zero until a batch has been recorded', () => {
@@ -143,4 +143,16 @@ describe('admission control', () => {
     load.inHome = 100_000
     expect(load.refusal(1)?.retryAfterMs).toBe(60_000)
   })
+})
+
+it('does not refuse a command whose dead letter was dropped, while the next dead letter is being committed', () => {
+  const stored = { ...nothing, dead: 1 }
+  const admission = new AdmissionControl(resolveOptions({ deadLettersMax: 1 }, {}), nothing, stored)
+  admission.deadLettersAdded([{ command: 'a' }])
+  expect(admission.refusalOf('a')?.code).toBe('queue-full')
+  stored.dead = 0
+  admission.deadLettersRemoved()
+  stored.dead = 1
+
+  expect(admission.refusalOf('a')).toBeNull()
 })

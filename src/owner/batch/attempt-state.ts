@@ -9,37 +9,35 @@
 import type { AnyCommand, Decision, Submitted } from '../../app/command.ts'
 import type { Limits } from '../../app/options.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
+import { checkKey } from '../../components/cache/options.ts'
 import type { Database, ReadDatabase } from '../../databases/contract.ts'
 import { unwrapOrmError, type Violation } from '../../databases/failure-contract.ts'
 import type { Batch, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
+import { describeType, discardPromise } from '../../std/options/arguments.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
-import type { Command } from '../command.ts'
-import type { CostAccounting, Fallback } from '../costs/handler-time-accounting.ts'
+import type { Command } from '../command-state.ts'
+import type { CostAccounting, Fallback } from './cost-accounting.ts'
 import type { BatchFollowUps } from '../follow-ups/contract.ts'
-import type { CancelChecker } from '../follow-ups/missed-cancels.ts'
+import type { CancelChecker } from '../follow-ups/cancel-sampler.ts'
 import type { SentMessages } from './sent-messages.ts'
 import type { TableKnowledge } from '../live/table-knowledge.ts'
 import type { WriteRecorder } from '../live/write-recorder.ts'
-import { addInvalidatedKeys } from './invalidated-keys.ts'
-import { InputSnapshot } from './input-snapshots.ts'
+import { InputSnapshot } from './input-snapshot.ts'
 import { type RetryDecision, unwantedRejectionError } from '../failures/retry-policy.ts'
 import type { LockContention } from '../failures/lock-contention.ts'
 import { callerId, cancelledOutcome, outcomeOf } from '../outcome.ts'
-import { Reruns } from '../tables/doubts.ts'
+import { Reruns } from '../tables/reruns.ts'
 import type { TableSchemas } from '../tables/schemas.ts'
 import type { ConstraintViolations } from '../failures/constraint-violations.ts'
 
-/**
- * The minimum timeout of the probe that checks whether a database server has stalled, in milliseconds. The server has
- * not stalled if it responds to the probe within this time or within a quarter of the handler's timeout.
- */
+/** A server has not stalled if it responds to a probe within this time, or within a quarter of the handler's timeout. */
 const stallProbeMsMin = 100
 
-/** Thrown when a handler has failed and the failing command is not known. `error` may be any error, including a storage error. */
+/** `error` may be any error, including a storage error. */
 export class HandlerFailed extends Error {
   readonly error: unknown
   constructor(error: unknown) {
@@ -66,7 +64,6 @@ export interface HandlerContext {
   readonly partition?: Partition | undefined
   readonly followUps: BatchFollowUps
   readonly cancelChecker?: CancelChecker | undefined
-  /** The topics that commands may emit events to. */
   readonly topics: ReadonlySet<string>
   readonly heartbeats: Pick<BatchHeartbeat, 'alive'>
   readonly violations: ConstraintViolations
@@ -76,14 +73,10 @@ export interface HandlerContext {
   readonly liveTables: TableKnowledge
 }
 
-/** The results that the handlers of a batch have produced. */
 export interface HandlerResults {
   readonly outcomes: Map<Command, StoredOutcome>
   readonly sent: SentMessages
-  /**
-   * The commands that failed individually without failing the batch. Each entry says whether its command is retried or
-   * gets its final outcome.
-   */
+  /** The commands that failed without failing the batch. */
   readonly failed: RetryDecision[]
   /** The commands that must wait because an earlier command of their key has failed. */
   readonly keyBlocked: Command[]
@@ -102,7 +95,6 @@ export interface AttemptState extends HandlerContext {
   readonly inputs: BatchInputs
   /** True if the batch has only table commands, and their last writes may be sent together with the commit. */
   readonly mayDefer: boolean
-  /** True if an earlier attempt of this batch has failed. */
   readonly isRetry: boolean
   /** Set for a head start (`head-start.ts`). Only speculation may come before this call. */
   readonly awaitTurn: (() => Promise<void>) | undefined
@@ -112,15 +104,12 @@ export interface AttemptState extends HandlerContext {
   readonly reruns: Map<number, Reruns>
   /** The keys that a failed command has blocked in this attempt. Later commands of these keys must wait. */
   readonly waitingKeys: Set<string>
-  /**
-   * The batch's segments (groups of commands that run together) that have not started, in reverse order: the next
-   * segment is the last element.
-   */
+  /** The segments that have not started, in reverse order: the next segment is the last element. */
   remainingSegments: (readonly Command[])[]
   /**
-   * The commands that are deferred until the rest of the batch has run. A command is deferred if it violated a
-   * constraint when it ran out of order, ahead of earlier commands of the batch. All later commands with the same key
-   * are deferred too. The deferred commands then run in their original order, so that no command is deferred twice.
+   * A command is deferred until the rest of the batch has run if it violated a constraint when it ran ahead of earlier
+   * commands. So are all later commands of its key. The deferred commands then run in their original order, so that no
+   * command is deferred twice.
    */
   deferred: { readonly keys: Set<string>; readonly commands: Command[] } | null
 }
@@ -152,8 +141,8 @@ export function segmentOf(attempt: AttemptState, candidates: readonly Command[])
 }
 
 /**
- * Ends the scope of these commands (see `Batch.endScope`). The check of deferred constraints gets its own round trip
- * only after a recent failure or lock conflict, when it matters which command causes an error.
+ * See `Batch.endScope`. The check of deferred constraints gets its own round trip only after a recent failure or lock
+ * conflict, when it matters which command causes an error.
  */
 export function endScope(
   { batch, isRetry, contention, violations }: AttemptState,
@@ -165,7 +154,7 @@ export function endScope(
 export const rerunsOf = ({ reruns, violations }: AttemptState, position: number): Reruns =>
   entryOf(reruns, position, () => new Reruns(violations.refusedTrialsOf(position)))
 
-/** Handles a constraint violation by a command that ran alone. Returns false if the command must be run again immediately. */
+/** For a command that ran alone. Returns false if the command must be run again immediately. */
 export function handleViolation(attempt: AttemptState, command: Command, violation: Violation): boolean {
   const { position, key } = command.entry
   const isEarly = [...attempt.remainingSegments, attempt.deferred?.commands ?? []].some((waiting) =>
@@ -182,9 +171,8 @@ export function handleViolation(attempt: AttemptState, command: Command, violati
 }
 
 /**
- * Returns true if a command must not run now. That is the case if an earlier command of its key has failed and blocks
- * the key, or was deferred, because a command must never overtake an earlier command of its key. It is also the case
- * for a cancelled follow-up. Call it right before the command runs.
+ * Returns true for a cancelled follow-up, and for a command that would overtake a failed or deferred command that holds
+ * up its key. Call it right before the command runs.
  */
 export function skipIfHeldBack(attempt: AttemptState, command: Command): boolean {
   const { waitingKeys, deferred, results } = attempt
@@ -241,8 +229,8 @@ export async function callHandler<T>(
 }
 
 /**
- * Returns the external cause of a handler timeout: the handler was waiting for a row lock, or a database server has
- * stalled. Such a timeout does not count against any command. Returns null in all other cases.
+ * Returns the cause if the handler was waiting for a row lock, or a database server has stalled, and otherwise null.
+ * Such a timeout does not count against any command.
  */
 export async function externalTimeoutCause(
   { batch, contention }: AttemptState,
@@ -261,8 +249,8 @@ export function recordFailure({ results, waitingKeys }: AttemptState, retryDecis
 }
 
 /**
- * Records the outcome, the invalidated cache keys, the events and the follow-ups of a command that its handler has
- * accepted or rejected. Throws 'result-invalid', 'follow-up-rejected', 'cache-key-invalid', or an error of `SentMessages.add`.
+ * Records the outcome, the invalidated cache keys, the events and the follow-ups of a command. Throws 'result-invalid',
+ * 'follow-up-rejected', 'cache-key-invalid', or an error of `SentMessages.add`.
  */
 export function recordDecision(
   { results, limits, liveWrites }: AttemptState,
@@ -281,4 +269,25 @@ export function recordDecision(
     addInvalidatedKeys(results.invalidated, command.entry.command, invalidatesOf(submitted.input as never, submitted as never))
   if (invalidates !== undefined) addInvalidatedKeys(results.invalidated, command.entry.command, invalidates)
   results.sent.add(command, decision)
+}
+
+/** Throws 'cache-key-invalid'. The keys are checked before the commit, because a command cannot fail afterwards. */
+function addInvalidatedKeys(invalidated: Set<string>, command: string, keys: unknown): void {
+  // A string is iterable too, but each of its characters would count as a key.
+  if (typeof keys !== 'object' || keys === null || !(Symbol.iterator in keys))
+    throw invalidKeysError(command, keys, 'is', 'It must be a list of keys, as in [key], or [] for none.')
+  for (const key of keys as Iterable<unknown>) {
+    if (typeof key !== 'string') throw invalidKeysError(command, key, 'contains', "Each key must be a string, as a query's key returns it.")
+    if (invalidated.has(key)) continue
+    checkKey('key', key)
+    invalidated.add(key)
+  }
+}
+
+function invalidKeysError(command: string, value: unknown, verb: string, remedy: string): HeadraceError {
+  discardPromise(value)
+  return new HeadraceError(
+    'cache-key-invalid',
+    `The value of invalidates of command '${command}' ${verb} ${describeType(value)}. ${remedy}`,
+  )
 }

@@ -1,12 +1,11 @@
 /** The error with which an attempt of a batch names its failing commands. */
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 
 export interface Failure {
   readonly command: Command
   readonly error: unknown
 }
 
-/** Thrown when specific commands of the batch cannot be applied. */
 export class CommandsFailed extends Error {
   readonly failures: readonly Failure[]
   constructor(failures: readonly Failure[]) {

@@ -10,35 +10,31 @@
 import type { Definition } from '../../app/definition.ts'
 import type { Home } from '../../home/contract.ts'
 import type { LogHealthMetrics } from '../../link/health-contract.ts'
-import type { LogEngine, LogReader } from '../../command-log/contract.ts'
+import type { LogEngine, LogReader } from '../../components/log/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { detach } from '../../std/async/detach.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError, headraceErrorOf, isTlsFailure } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { endOfTurn } from '../../std/async/coalescer.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { IdLookups } from '../admission/id-lookups.ts'
 import type { QueueWatch } from '../command-queue/poison-messages.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import { LogIntake } from './message-handler.ts'
+import { LogMessageHandler } from './message-handler.ts'
 import { LaneProgress, type LogRecord } from './lane-progress.ts'
 import { PartitionShare, type PartitionStore } from './partition-share.ts'
 
-/** The longest time that startup waits for a log that the app has read before, and the longest time that `close` waits, in milliseconds. */
+/** The longest waits of `close`, and of the startup for a log that the app has read before. */
 const openMsMax = 2_000
 const closeMsMax = 2_000
-/** The initial and the maximum delay between attempts to open the log reader, in milliseconds. */
 const openBaseMs = 100
 const openMaxMs = 2_000
-/**
- * The delay after a failed commit that contained only the log's read positions, and the interval between checks for a
- * problem with the log, in milliseconds.
- */
+/** The delay after a failed commit that had only read positions, and the interval between checks of `problem`. */
 const retryDelayMs = 1_000
-/** The interval at which a partition commits its position after the messages of other partitions, in milliseconds. */
+/** The interval at which a partition commits its position after the messages of other partitions. */
 const flushSkippedMs = 1_000
 
 export interface CommandLogDependencies {
@@ -57,30 +53,26 @@ export class CommandLog {
   readonly #share: PartitionShare | null
   readonly #backlog: Backlog
   readonly #lanes: LaneProgress
-  readonly #intake: LogIntake
-  /** Closed when the owner stops reading commands from the log. */
+  readonly #messageHandler: LogMessageHandler
   readonly #lifetime = new Lifetime()
   #reader: LogReader | null = null
-  /** The error of the last attempt to open the log reader, or null once the reader is open. */
   #failure: HeadraceError | null = null
   #problemSince: number | null = null
   #isBackingOff = false
   /**
-   * Messages that the log first delivered before this time will not be redelivered any more. The log reader reports
-   * this time as `settledAt`, and it is copied here with a delay. The copy waits until home has committed the read
-   * positions of all entries that had been read when the time was reported.
+   * Messages that were first delivered before this time will not be redelivered. It follows the reader's `settledAt`,
+   * once home has committed the read positions of all entries that had been read when that time was reported.
    */
   #settledAt: number | null = null
   #settling: { readonly at: number; readonly serial: number } | null = null
-  /** The most recent result of `mayExpireOutcomes`: true if the log cannot redeliver any message whose outcome is old enough to expire. */
   #mayExpireOutcomes = false
-  /** The number of entries that have been read from the command log, including entries that have not been processed yet. */
+  /** The number of entries that have been read, including entries that have not been processed yet. */
   #readSerial = 0
 
   /**
-   * Starts reading the log. Errors are normally retried in the background. If `isFirstStart` is true, an operator is
-   * there to see a failed start, so two kinds of error are thrown instead: permanent errors, and any error from a log
-   * that has never been reached. Both have `details.isFirstStart`.
+   * Errors are normally retried in the background. If `isFirstStart` is true, an operator is there to see a failed
+   * start, so two kinds of error are thrown instead: permanent errors, and any error from a log that has never been
+   * reached. Both have `details.isFirstStart`.
    */
   static async open(engine: LogEngine, dependencies: CommandLogDependencies, isFirstStart: boolean): Promise<CommandLog> {
     const { definition, home, partitionStore } = dependencies
@@ -116,13 +108,22 @@ export class CommandLog {
     const retainsOutcomes = (): boolean => !this.#mayExpireOutcomes
     const stopped = this.#lifetime.signal
     const lookups = new IdLookups({ home, backlog, stopped })
-    this.#intake = new LogIntake({ definition, backlog, lanes: this.#lanes, share, lookups, watch, retainsOutcomes, stopped })
+    this.#messageHandler = new LogMessageHandler({
+      definition,
+      backlog,
+      lanes: this.#lanes,
+      share,
+      lookups,
+      watch,
+      retainsOutcomes,
+      stopped,
+    })
   }
 
   /** The reason why commands are stuck in the log, and for how long that has been observed. Null if there is no such problem. */
   get problem(): { readonly reason: string; readonly ms: number } | null {
     const reason = this.#reader === null ? (this.#failure?.message ?? 'The log does not respond.') : this.#reader.trouble?.message
-    const found = reason ?? this.#intake.problem
+    const found = reason ?? this.#messageHandler.problem
     this.#problemSince = found === null ? null : (this.#problemSince ?? performance.now())
     return found === null ? null : { reason: found, ms: performance.now() - (this.#problemSince as number) }
   }
@@ -141,7 +142,7 @@ export class CommandLog {
     return !this.#isBackingOff && this.#lanes.needsCommit
   }
 
-  /** Delays the next commit that only stores progress in reading the command log. Called when such a commit has failed. */
+  /** Called when a commit that only stores read positions has failed. Delays the next such commit. */
   backOff(): void {
     this.#isBackingOff = true
     this.#lifetime.after(retryDelayMs, 'idle', () => {
@@ -150,16 +151,12 @@ export class CommandLog {
     })
   }
 
-  /**
-   * Returns the progress in reading the log, to be stored in the commit that gives these commands an outcome or parks
-   * them. Returns null if there is no progress to store.
-   */
+  /** Returns the progress to store in the commit that gives these commands an outcome or parks them, or null if there is none. */
   recordWith(commands: readonly Command[]): LogRecord | null {
     const advance = this.#lanes.advance(new Set(commands.map(({ caller }) => caller)))
     if (advance === null) return null
     const committed = (): void => {
       const passed = advance.committed()
-      this.#backlog.admission.deadEvents += advance.record.setAside?.length ?? 0
       crashPoint('log.after-commit')
       detach(this.#reader?.acknowledge?.(passed.filter(({ message }) => message !== null)))
     }
@@ -167,10 +164,7 @@ export class CommandLog {
     return this.#share?.wrap(progress, this.#settledAt !== null) ?? progress
   }
 
-  /**
-   * Returns true if outcomes may expire. That is the case if the log cannot redeliver any message whose outcome is
-   * older than `retentionMs`.
-   */
+  /** Returns true if the log cannot redeliver any message whose outcome is older than `retentionMs`. */
   mayExpireOutcomes(retentionMs: number): boolean {
     const at = this.#reader?.settledAt ?? null
     if (this.#settling !== null && this.#lanes.firstSerial > this.#settling.serial) {
@@ -187,7 +181,7 @@ export class CommandLog {
     return this.#mayExpireOutcomes
   }
 
-  /** Stops reading from the log. Commands that are already in the backlog are still processed. */
+  /** Commands that are already in the backlog are still processed. */
   stop(): void {
     if (!this.#lifetime.isClosed) this.#lanes.flushSkipped()
     this.#lifetime.end()
@@ -209,7 +203,7 @@ export class CommandLog {
     if (this.needsCommit) this.#backlog.wake()
   }
 
-  /** Makes one attempt to open the log reader, and stores any error in `#failure`. Never rejects. */
+  /** Makes one attempt, and stores any error in `#failure`. Never rejects. */
   async #open(): Promise<void> {
     try {
       const opening = this.#engine.reader({ app: this.#app, partition: this.#partition, positions: this.#lanes.positions })
@@ -232,14 +226,14 @@ export class CommandLog {
     }
     let reportedProblem: HeadraceError | null = null
     for (const reader = this.#reader; reader !== null && !this.#lifetime.isClosed;) {
-      const entries = await reader.read(this.#intake.paused)
+      const entries = await reader.read(this.#messageHandler.paused)
       this.#readSerial += entries.length
       const { trouble: problem } = reader
-      // Report a problem immediately only if it is a gap, where the log has deleted messages before they were read. A problem
-      // that may be transient is reported after it has lasted for a while (`owner/health/problem-log.ts`).
+      // Report only a gap immediately, where the log has deleted messages before they were read. A problem that may be
+      // transient is reported after it has lasted for a while (`operate/doctor/problem-log.ts`).
       if (problem?.code === 'log-gap' && problem !== reportedProblem) this.#publishNotice('error', problem.message, problem)
       reportedProblem = problem
-      await this.#intake.take(entries)
+      await this.#messageHandler.take(entries)
       if (entries.length > 0) crashPoint('log.delivered')
       // Yield to the event loop. `read` may resolve without a turn of the event loop, and on a closed reader it always does.
       await (problem?.code === 'queue-closed' ? pause(retryDelayMs, this.#lifetime.signal) : endOfTurn())
@@ -247,6 +241,6 @@ export class CommandLog {
   }
 
   #publishNotice(level: 'warn' | 'error', message: string, { code, details }: HeadraceError): void {
-    publish('headrace:notice', () => ({ app: this.#app, level, message, details: { ...details, code } }))
+    notify(this.#app, level, message, { ...details, code })
   }
 }

@@ -13,18 +13,18 @@ import { postgres, postgresQueue } from '../../entries/postgres.ts'
 import { rabbitmqQueue } from '../../entries/rabbitmq.ts'
 import { sqlite, sqliteQueue } from '../../entries/sqlite.ts'
 import type { Home } from '../../home/contract.ts'
-import { commitOf } from '../../home/test-support/harness.ts'
+import { commitOf } from '../../../test/support/home/harness.ts'
 import { openHome } from '../../home/open.ts'
 import { z } from 'zod'
-import { accept, type App, command, defineApp, HeadraceError } from '../../index.ts'
+import { accept, type App, command, defineApp, HeadraceError } from '../../entries/index.ts'
 import type { CommandMessage, Settled } from '../../link/contract.ts'
-import type { QueueEngine, QueueTopic } from '../../queue/contract.ts'
-import { partitionOf } from '../../queue/partition.ts'
+import type { QueueEngine, QueueTopic } from '../../components/queue/contract.ts'
+import { partitionOf } from '../../components/queue/partition.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { validateCommand } from '../admission/validate.ts'
-import type { Callers } from '../backlog/waiting-callers.ts'
+import type { WaitingCallers } from '../backlog/waiting-callers.ts'
 import { Backlog } from '../backlog/backlog.ts'
 import { CommandQueue } from './command-queue.ts'
 import { ValidationFailures } from './validation-failures.ts'
@@ -337,7 +337,7 @@ describe('a command in a queue', () => {
 
   it('stays in flight while unconfirmed, until a later message is confirmed and its partition is empty', () => {
     const stopped = new AbortController().signal
-    const inFlight = new InFlightCommands({ home: {} as Home, callers: {} as Callers, retryBaseMs: 1, retryMaxMs: 1, stopped })
+    const inFlight = new InFlightCommands({ home: {} as Home, callers: {} as WaitingCallers, retryBaseMs: 1, retryMaxMs: 1, stopped })
     const poll = (): void => inFlight.beginDepthPoll()(() => 0)
     inFlight.begin('sent', 'digest')
     inFlight.markUnconfirmed('sent', 1)
@@ -356,7 +356,7 @@ describe('a command in a queue', () => {
     const home = { waitingAmong: async () => new Map(), outcomes } as unknown as Home
     const inFlight = new InFlightCommands({
       home,
-      callers: {} as Callers,
+      callers: {} as WaitingCallers,
       retryBaseMs: 1,
       retryMaxMs: 1,
       stopped: new AbortController().signal,
@@ -459,7 +459,14 @@ describe('a command in a queue', () => {
       },
       waitingAmong: { value: (ids: string[]) => home.waitingAmong(ids) },
     }) as Home
-    const backlog = new Backlog({ limits: options, commands, firstPosition: 1, counts: await home.counts(), blocked: [] })
+    const backlog = new Backlog({
+      limits: options,
+      commands,
+      firstPosition: 1,
+      counts: await home.counts(),
+      liveCounts: home.liveCounts,
+      blocked: [],
+    })
     // Pause the deliveries. The command then stays in the queue, while its outcome is in home.
     await at.topic.setPaused('apply', true)
     const queue = await CommandQueue.open(at.engine(), { definition, backlog, home: failing, checkOwnership: undefined, watch: undefined })

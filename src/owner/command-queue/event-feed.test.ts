@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { commitOf } from '../../home/test-support/harness.ts'
-import { newFolder, openOn } from '../../home/sqlite/test-support/homes.ts'
+import { commitOf } from '../../../test/support/home/harness.ts'
+import { newFolder, openOn } from '../../../test/support/home/sqlite/homes.ts'
 import { EventFeed, type EventHome } from './event-feed.ts'
 
 const event = (topic: string, id: number) => ({ topic, key: 'a', id: String(id), headers: '{}', body: '1', at: 1 })
@@ -20,7 +20,7 @@ it('finds an event behind the backlog of a blocked topic without reading the bac
       return events
     },
   }
-  const feed = new EventFeed(counting, new Set(['full', 'news']), () => {})
+  const feed = new EventFeed(counting, new Set(['full', 'news']))
   const drain = async (passedOver: string[]): Promise<string[]> => {
     const ids: string[] = []
     for (let page = await feed.readPage(passedOver); page.hasMore || page.items.length > 0; page = await feed.readPage(passedOver)) {

@@ -4,41 +4,38 @@
  */
 import type { EventOptions } from '../../app/definition.ts'
 import type { QueuedEvent } from '../../home/contract.ts'
-import { isLog, type LogEngine } from '../../command-log/contract.ts'
-import { type GroupCounts, type QueueEngine, type QueueTopic, defaultGroup } from '../../queue/contract.ts'
-import { DepthPoller } from '../../queue/depth-poller.ts'
-import { offerDeadMessages } from '../../queue/inspect.ts'
-import { topicLimitTable } from '../../queue/options.ts'
-import { type OpenTopic, RelayAppender, type RelaySender } from '../../queue/outbox/relay-publisher.ts'
-import { type BlockedTopic, Relay } from '../../queue/outbox/relay.ts'
+import { isLog, type LogEngine } from '../../components/log/contract.ts'
+import { type GroupCounts, type QueueEngine, type QueueTopic, defaultGroup } from '../../components/queue/contract.ts'
+import { DepthPoller } from '../../components/queue/depth-poller.ts'
+import { offerDeadMessages } from '../../components/queue/inspect.ts'
+import { topicLimitTable } from '../../components/queue/options.ts'
+import { type OpenTopic, RelayAppender, type RelaySender } from '../../components/queue/outbox/relay-appender.ts'
+import { type BlockedTopic, Relay } from '../../components/queue/outbox/relay.ts'
 import { checkBounds } from '../../std/options/bounds.ts'
-import { listen, publish } from '../../std/diagnostics.ts'
+import { listen, notify } from '../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { LogEventPublisher } from '../command-log/event-publisher.ts'
-import { type EventCountListener, EventFeed, type EventHome } from './event-feed.ts'
+import { EventFeed, type EventHome } from './event-feed.ts'
 
-/** The longest time that startup waits for the event topics to be declared, in milliseconds. Commands are applied only after this wait. */
+/** The longest time that startup waits for the topics to be declared. Commands are applied only after this wait. */
 const declareMsMax = 2_000
-/** The longest time that `close` waits for a home that does not respond, in milliseconds. */
+/** The longest time that `close` waits for a home that does not respond. */
 const closeMsMax = 500
 
 export interface EventRelayOptions {
   readonly app: string
   readonly partition?: number | undefined
   /**
-   * The engine and the topics to publish to. Null if the app emits no events. The relay still runs then, because an
-   * earlier version of the app may have left events in home.
+   * Null if the app emits no events. The relay still runs then, because an earlier version of the app may have left
+   * events in home.
    */
   readonly target: { readonly engine: QueueEngine | LogEngine; readonly topics: EventOptions['topics'] } | null
-  /** The log that the app reads commands from. When an invalid message from this log is redriven, it is published to the log again. */
+  /** The log that the app reads commands from. A redriven invalid message is published to this log again. */
   readonly source?: LogEngine | null
-  /**
-   * True if a permanent engine error should fail the start. It is set when no other node runs the app, so that an
-   * operator sees the failure.
-   */
+  /** Set when no other node runs the app. A permanent engine error then fails the start, so that an operator sees it. */
   readonly failFast: boolean
 }
 
@@ -46,11 +43,9 @@ export class EventRelay {
   readonly #app: string
   readonly #home: EventHome
   readonly #lifetime = new Lifetime(() => new HeadraceError('queue-closed'))
-  /** The function that declares each topic, by topic name. */
   readonly #declare = new Map<string, () => Promise<QueueTopic>>()
   /** The topic declarations that were begun at startup. Each stays here until the relay opens its topic. */
   readonly #declaring = new Map<string, Promise<QueueTopic>>()
-  /** The topics that have been declared successfully, by name. */
   readonly #topics = new Map<string, QueueTopic>()
   readonly #depthPoller = new DepthPoller()
   readonly #logPublisher: LogEventPublisher
@@ -62,8 +57,8 @@ export class EventRelay {
    * unavailable, events wait, but commands do not. Throws only if `failFast` is set and the engine reports a permanent
    * error.
    */
-  static async open(queue: EventRelayOptions, home: EventHome, onCountChange: EventCountListener): Promise<EventRelay> {
-    const relay = new EventRelay(queue, home, onCountChange)
+  static async open(queue: EventRelayOptions, home: EventHome): Promise<EventRelay> {
+    const relay = new EventRelay(queue, home)
     const throwTimeout = (): never => {
       throw new HeadraceError('engine-timeout')
     }
@@ -75,12 +70,12 @@ export class EventRelay {
         await relay.close()
         throw error
       }
-      relay.#publishNotice('warn', `Events wait until their queue accepts them: ${errorMessage(error)}`)
+      notify(relay.#app, 'warn', `Events wait until their queue accepts them: ${errorMessage(error)}`)
     }
     return relay
   }
 
-  private constructor({ app, partition, target, source = null }: EventRelayOptions, home: EventHome, onCountChange: EventCountListener) {
+  private constructor({ app, partition, target, source = null }: EventRelayOptions, home: EventHome) {
     this.#app = app
     this.#home = home
     const logs = new Map<string, LogEngine>()
@@ -93,17 +88,18 @@ export class EventRelay {
         else logs.delete(name)
     }
     this.#logPublisher = new LogEventPublisher(app, home, logs, partition)
-    this.#feed = new EventFeed(home, new Set([...this.#declare.keys(), ...logs.keys()]), onCountChange, isLog(target?.engine))
+    this.#feed = new EventFeed(home, new Set([...this.#declare.keys(), ...logs.keys()]), isLog(target?.engine))
     this.#relay = new Relay(this.#feed, (closed) => this.#createSender(closed), {
       onTopicBlocked: (topic, { message }) =>
-        this.#publishNotice('warn', `Events cannot be published to '${topic}' and are waiting: ${message}`),
+        notify(this.#app, 'warn', `Events cannot be published to '${topic}' and are waiting: ${message}`),
       onDeadLetters: (count, { item, refusal }) =>
-        this.#publishNotice(
+        notify(
+          this.#app,
           'error',
           `Events of '${item.topic}' were moved to the dead events (${count}): ${refusal.message} See headrace dlq ls --events.`,
         ),
       onFeedError: ({ message }, failures) => {
-        if (failures === 2 && !this.#lifetime.isClosed) this.#publishNotice('warn', `Events cannot be read and are waiting: ${message}`)
+        if (failures === 2 && !this.#lifetime.isClosed) notify(this.#app, 'warn', `Events cannot be read and are waiting: ${message}`)
       },
     })
   }
@@ -148,18 +144,17 @@ export class EventRelay {
     return this.#relay.blockedTopics
   }
 
-  /** Notifies the relay that new events have been committed. */
   wake(): void {
     this.#relay.wake()
   }
 
-  /** Queues a dead event for publishing again. Returns false if there is no dead event at this position. */
+  /** Returns false if there is no dead event at this position. */
   async redrive(position: number): Promise<boolean> {
     const [event] = await this.#home.events(1, position - 1)
     return event?.n === position && (await this.#feed.redrive([event]).finally(() => this.wake())) > 0
   }
 
-  /** Stops publishing. Events that have not been deleted from home are published after the next start, with the same ids. */
+  /** Events that have not been deleted from home are published after the next start, with the same ids. */
   close(): Promise<void> {
     return this.#lifetime.close(async () => {
       await withTimeout(this.#relay.close(), closeMsMax)
@@ -176,17 +171,13 @@ export class EventRelay {
     return counts
   }
 
-  /** Opens a topic for the relay. `close` does not wait for calls to this topic, because its queue may be unavailable. */
+  /** `close` does not wait for calls to this topic, because its queue may be unavailable. */
   async #open(name: string): Promise<OpenTopic> {
     const declaring = this.#declaring.get(name) ?? this.#declare.get(name)?.() ?? Promise.reject(undeclaredTopicError(name))
     this.#declaring.delete(name)
     const topic = await this.#lifetime.untilClosed(declaring)
     const { partitions, isFirstFormat = false } = topic
     return { partitions, isFirstFormat, append: (messages) => this.#lifetime.untilClosed(topic.append(messages)) }
-  }
-
-  #publishNotice(level: 'warn' | 'error', message: string): void {
-    publish('headrace:notice', () => ({ app: this.#app, level, message }))
   }
 }
 

@@ -4,45 +4,42 @@
  * arrival, to the partitions for their command keys.
  */
 import { backoffMs, pause } from '../../std/async/backoff.ts'
-import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../queue/contract.ts'
-import { startLeaseRenewal } from '../../queue/consumer/lease-renewal.ts'
-import { LeaseCalls } from '../../queue/consumer/retrying-lease-client.ts'
-import { checkConsumerLimits, type ConsumerLimits } from '../../queue/options.ts'
+import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../../components/queue/contract.ts'
+import { startLeaseRenewal } from '../../components/queue/consumer/lease-renewal.ts'
+import { LeaseCalls } from '../../components/queue/consumer/lease-calls.ts'
+import { checkConsumerLimits, type ConsumerLimits } from '../../components/queue/options.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { abortable } from '../abortable-wait.ts'
 import { newestOfSameCommand } from './deferred-messages.ts'
 import { commandGroup } from './message.ts'
-import type { CommandPartitionContext, Delivery } from './partition.ts'
+import type { CommandPartitionContext, Delivery } from './command-partition.ts'
 
-export interface SharedPartitionContext extends Pick<CommandPartitionContext, 'ttlMs' | 'retryBaseMs' | 'retryMaxMs' | 'admit' | 'probe'> {
+export interface KeylessCommandRouterContext
+  extends Pick<CommandPartitionContext, 'ttlMs' | 'retryBaseMs' | 'retryMaxMs' | 'admit' | 'probe'> {
   readonly topic: QueueTopic
 }
 
 const takeOptions = { messagesMax: 512, bytesMax: 1024 ** 2, waitMs: 5_000 }
-/**
- * How long a failing validation may block later messages, in milliseconds. After this time, the affected messages are
- * returned to the queue and retried later.
- */
+/** How long a failing validation may block later messages. The affected messages are then returned to the queue. */
 const holdMsMax = 5_000
 
-export class SharedPartition {
-  readonly #context: SharedPartitionContext
+export class KeylessCommandRouter {
+  readonly #context: KeylessCommandRouterContext
   readonly #limits: ConsumerLimits
   readonly #lifetime = new Lifetime()
   readonly #running: Promise<void>
   /** For each command name, the times of the first and the most recent failure in the current series of validation failures. */
   readonly #failing = new Map<string | undefined, { readonly since: number; readonly last: number }>()
 
-  constructor(context: SharedPartitionContext) {
+  constructor(context: KeylessCommandRouterContext) {
     this.#context = context
     const { retryBaseMs, retryMaxMs, ttlMs } = context
     this.#limits = checkConsumerLimits({ retryBaseMs, retryMaxMs, leaseTtlMs: ttlMs })
     this.#running = this.#run()
   }
 
-  /** Stops taking new messages. */
   stop(): void {
     this.#lifetime.end()
   }
@@ -67,7 +64,6 @@ export class SharedPartition {
 
   async #takeFrom(lease: QueueLease, onMessages: () => void): Promise<void> {
     const leaseLifetime = new Lifetime()
-    /** Tracks the messages that are being forwarded to their partitions. */
     const taking = new Lifetime()
     const onLost = (): void => leaseLifetime.end()
     leaseLifetime.onClose(() => taking.end())
@@ -110,15 +106,13 @@ export class SharedPartition {
     }
   }
   /**
-   * Tries to admit a message from the command queue, and retries on failure. Returns false if messages with this
-   * command name have been failing for too long. The caller then returns the message to the queue, so that it does not
-   * block later messages.
+   * Retries on failure. Returns false if messages with this command name have been failing for too long. The caller
+   * then returns the message to the queue, so that it does not block later messages.
    */
   async #tryAdmit(message: QueueMessage, delivery: Delivery, sameCommand: QueueMessage | undefined): Promise<boolean> {
     const { admit, probe, retryBaseMs, retryMaxMs } = this.#context
     const type = message.headers['type']
-    // Forget the validation failures of this command name if the last one is old. A message that failed validation is redelivered
-    // within this time, so a continuing outage would have caused a newer failure.
+    // A message that failed validation is redelivered within this time, so a continuing outage would have caused a newer failure.
     if (performance.now() - (this.#failing.get(type)?.last ?? 0) > holdMsMax + 2 * retryMaxMs) this.#failing.delete(type)
     for (let failures = 0; !delivery.signal.aborted; failures++) {
       try {
@@ -141,8 +135,7 @@ export class SharedPartition {
 function deliveryOf(lease: QueueLease, calls: LeaseCalls, message: QueueMessage, signal: AbortSignal, ended: () => void): Delivery {
   return {
     signal,
-    // In the shared partition (for messages without a key), each message is acknowledged individually, so no message blocks the
-    // acknowledgement of others.
+    // The shared partition acknowledges each message individually, so no message blocks the others.
     blocksPartition: () => false,
     end(refusal) {
       if (refusal === undefined) {

@@ -4,12 +4,12 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres, postgresQueue } from '../../entries/postgres.ts'
-import { accept, command, defineApp } from '../../index.ts'
-import { connectClient, countingApp, createDatabase, nodes, startApp } from '../../cluster/test-support/harness.ts'
+import { accept, command, defineApp } from '../../entries/index.ts'
+import { connectClient, countingApp, createDatabase, nodes, startApp } from '../../../test/support/cluster/harness.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
-import { CommandPartition } from './partition.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { CommandPartition } from './command-partition.ts'
 
 /**
  * Creates a PostgreSQL role for one owner, so that a test can limit and terminate only that owner's sessions. The

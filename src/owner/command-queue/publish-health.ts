@@ -4,14 +4,14 @@
  * lasts.
  */
 import type { StorageFault } from '../../link/health-contract.ts'
-import type { AppendTarget } from '../../queue/producer/publish-batcher.ts'
-import type { QueueTopic } from '../../queue/contract.ts'
+import type { AppendTarget } from '../../components/queue/producer/publish-batcher.ts'
+import type { QueueTopic } from '../../components/queue/contract.ts'
 import { HealthProbe } from '../../std/async/health-probe.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { ProbeBackoff } from '../health/probe-backoff.ts'
-import { storageFaultOf } from '../health/health-metrics.ts'
+import { storageFaultOf } from '../health/write-health.ts'
 import { commandGroup } from './message.ts'
 
 export class PublishHealth {
@@ -28,7 +28,7 @@ export class PublishHealth {
     this.target = { name: topic.name, partitions: topic.partitions, append: (messages) => this.#append(messages) }
   }
 
-  /** The reason why the queue accepts no writes. Null while the queue accepts commands, and during a brief stall. */
+  /** Null while the queue accepts commands, and during a brief stall. */
   get problem(): { readonly reason: string; readonly kind: StorageFault } | null {
     const failure = this.#failure
     if (failure === null || (failure.kind !== 'full' && this.#probe.reason === null)) return null

@@ -11,23 +11,22 @@
  *   The batch fails           The batch is split. A single command is blamed if it terminates its session,
  *   repeatedly while other    makes its transaction read-only, or exhausts the server's locks, memory or
  *   writes succeed.           temporary files. With any other error, it is postponed and not blamed. It is
- *                             also postponed if sessions end without it (control-batch.ts).
+ *                             also postponed if sessions end without it (`sessionsSurvive`).
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Limits } from '../../app/options.ts'
 import { isReadOnlyTransactionError, isTemporaryFileError } from '../../databases/failure-contract.ts'
-import type { Home } from '../../home/contract.ts'
+import type { Batch, Home } from '../../home/contract.ts'
 import { backoffMs, pause } from '../../std/async/backoff.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
 import type { Semaphore } from '../../std/async/semaphore.ts'
-import { type Command, databasesOf, usesDatabase } from '../command.ts'
+import { type Command, databasesOf, usesDatabase } from '../command-state.ts'
 import type { WriteHealth } from '../health/write-health.ts'
-import { sessionsSurvive } from './control-batch.ts'
 import { unavailableDatabase, isFatal, mayBeCausedByCommand } from './retry-policy.ts'
 import { reportRetry } from '../diagnostics.ts'
-import type { Stalls } from '../health/stall-tracker.ts'
+import type { StallObserver } from '../observer.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 
 /**
@@ -36,10 +35,13 @@ import type { Backlog } from '../backlog/backlog.ts'
  */
 const splitFailuresMin = 3
 const blameFailuresMin = 6
-/** The interval between checks for other waiting commands during a backoff, in milliseconds. */
+/** The interval between checks for other waiting commands during a backoff. */
 const pollMs = 20
-/** The interval between probes while home is unavailable, in milliseconds. */
 export const homeProbeMs = 250
+/** The longest time for which a control batch holds up all other writes. */
+const controlMsMax = 30_000
+/** The interval between the statements that keep the sessions from being idle. */
+const pingMs = 50
 /** The errors that the commands' own statements may cause. */
 const statementErrorCodes: readonly ErrorCode[] = ['engine-unavailable', 'disk-full', 'sql-conflict', 'transaction-aborted']
 
@@ -49,34 +51,27 @@ export interface OutageContext {
   readonly definition: Pick<Definition, 'name' | 'commands' | 'databases'>
   readonly backlog: Pick<Backlog, 'refuse' | 'commandLists' | 'hasMore'>
   readonly writeHealth: Pick<WriteHealth, 'recordFailure'>
-  readonly stalls: Stalls
+  readonly stalls: StallObserver
   /**
    * This lock is held from the start of an attempt to apply a batch until the attempt has failed, or the `committed`
-   * callback has resolved. See `Loop.betweenBatches`.
+   * callback has resolved. See `BatchLoop.betweenBatches`.
    */
   readonly batchLock: Semaphore
-  /** True if commands arrive through a command queue. */
   readonly hasQueue: boolean
   readonly followUps: { hasWork(): boolean }
-  /**
-   * For each unavailable database whose retries are exhausted, the last time that its commands were refused or
-   * postponed, on the monotonic clock.
-   */
+  /** For each such database, the last time that its commands were refused or postponed, on the monotonic clock. */
   readonly retriesExhaustedAt: Map<string, number>
-  /** Aborts when the owner stops, which cancels all waits. */
   readonly stopped: AbortSignal
 }
 
 export interface FailedAttempt {
-  /** The commands that the failed attempt of the batch was supposed to apply. */
   readonly ready: readonly Command[]
-  /** The commands that the failed attempt was to apply (`ready`), plus the commands that were to be parked or stored as dead letters. */
+  /** `ready`, plus the commands that were to be parked or stored as dead letters. */
   readonly all: readonly Command[]
   /** True if the attempt got as far as calling a handler. */
   readonly wasCalled: boolean
 }
 
-/** The changes to make before the next attempt of the batch. */
 export interface NextAttempt {
   readonly refused: ReadonlySet<Command>
   readonly toPostpone: readonly Command[]
@@ -86,7 +81,6 @@ export interface NextAttempt {
 
 const unchanged: NextAttempt = { refused: new Set(), toPostpone: [], mustIsolate: false }
 
-/** Returns the error that callers receive when their commands are refused because of a storage failure. */
 export function refusalAfter(failure: HeadraceError, { retryMaxMs }: Pick<Limits, 'retryMaxMs'>): HeadraceError {
   return new HeadraceError(failure.code, failure.message, { retryAfterMs: retryMaxMs, cause: failure })
 }
@@ -95,7 +89,7 @@ export class Outage {
   readonly #context: OutageContext
   readonly #startedAt = performance.now()
   #failures = 0
-  /** How many times in a row the batch has failed although a small test write succeeded right afterwards. */
+  /** How many times in a row the batch has failed although a probe write succeeded right afterwards. */
   #isolatedFailures = 0
   #firstIsolatedFailureAt = 0
   /** True if the batch was already split because it failed while other writes succeeded. Its halves are then split after fewer failures. */
@@ -107,10 +101,7 @@ export class Outage {
     this.#context = context
   }
 
-  /**
-   * Creates a separate `Outage` to handle the storage errors of the first half of a split batch. This object continues
-   * with the second half.
-   */
+  /** This object continues with the second half of the split batch. */
   forFirstHalf(): Outage {
     const part = new Outage(this.#context)
     part.#isSplit = this.#isSplit
@@ -149,10 +140,7 @@ export class Outage {
     await pause(leftMs(), stopped)
   }
 
-  /**
-   * Returns the name of the database server other than home whose disk is full, if only some of these commands use that
-   * server. Otherwise returns null.
-   */
+  /** Returns the database server other than home whose disk is full, if only some of these commands use that server. */
   #fullDatabaseOfSome(error: HeadraceError, ready: readonly Command[]): string | null {
     if (error.code !== 'disk-full' || isTemporaryFileError(error)) return null
     const server = this.#context.home.servers?.find(({ name }) => name === error.details?.['database'])?.name
@@ -164,8 +152,7 @@ export class Outage {
   async #retryOrRefuse(error: HeadraceError, commands: readonly Command[], wait: (ms: number) => Promise<void>): Promise<NextAttempt> {
     const { batchRetriesMax, retryBaseMs, retryMaxMs } = this.#context.limits
     this.#failures += 1
-    // If the disk is full, refuse the commands that are not yet durable without retrying them, because the disk will not be freed
-    // within the time that a caller waits.
+    // A full disk gets no retries before the refusal, because it will not be freed within the time that a caller waits.
     if (error.code !== 'disk-full' && this.#failures <= batchRetriesMax) {
       await wait(backoffMs(this.#failures - 1, retryBaseMs, retryMaxMs))
       return unchanged
@@ -217,15 +204,15 @@ export class Outage {
   }
 
   /**
-   * Returns true if a probe write succeeds, which suggests that the batch's commands caused the failure and not an
-   * outage. The probe goes to the database named by `unavailable`, or to home if that is null.
+   * Returns true if a probe write succeeds, which suggests that the batch's commands caused the failure. The probe goes
+   * to the database named by `unavailable`, or to home if that is null.
    */
   async #failsAlone(error: HeadraceError, { ready, wasCalled }: FailedAttempt, unavailable: string | null): Promise<boolean> {
     const { home } = this.#context
     if (unavailable !== null && !isReadOnlyTransactionError(error)) return false
     if (!wasCalled || !statementErrorCodes.includes(error.code)) return false
-    // If the error does not point to a command and some commands are not yet durable, do not search for a command that causes the
-    // failure. The commands that are not durable are refused anyway when the retries are exhausted.
+    // Don't search for a culprit if the error points to no command, and some commands are not yet durable. Those
+    // commands are refused anyway when the retries are exhausted.
     if (!mayBeCausedByCommand(error) && !ready.every(({ isDurable }) => isDurable)) return false
     try {
       await (unavailable === null ? home.probe() : home.servers?.find(({ name }) => name === unavailable)?.probeOnce(true))
@@ -239,8 +226,7 @@ export class Outage {
   async #isolateCause(error: HeadraceError, ready: readonly Command[]): Promise<NextAttempt> {
     const { limits, stopped } = this.#context
     const isBlamed = ready.length === 1 && mayBeCausedByCommand(error)
-    // If temporary files filled the disk, look for the responsible command after the first failure instead of retrying unchanged.
-    // Filling a disk takes long, and harms every other program that writes to it.
+    // Look for the culprit at once, because filling a disk takes long, and harms every other program that writes to it.
     const failuresMin = isTemporaryFileError(error) ? 1 : isBlamed ? blameFailuresMin : this.#isSplit ? 1 : splitFailuresMin
     if (++this.#isolatedFailures === 1) this.#firstIsolatedFailureAt = performance.now()
     // The control batch comes before the last attempt, so that a command is not blamed for outside faults that have just stopped.
@@ -263,5 +249,36 @@ export class Outage {
     const hasSessions = (name: string): boolean => definition.databases.some((each) => each.name === name && each.engine !== 'memory')
     const ms = 2 * (performance.now() - this.#firstIsolatedFailureAt)
     return batchLock.use(() => sessionsSurvive(home, databasesOf(commands).filter(hasSessions), ms, stopped))
+  }
+}
+
+/**
+ * Finds out whether something other than a command is ending sessions. The server's error is the same, whoever has ended
+ * a session, and a short probe fits between two such faults.
+ *
+ * A *control batch* uses the same databases and connection pools as the command, but runs no handler and commits
+ * nothing. If it stays open for longer than the command's failures have taken, an outside cause would have ended it too.
+ *
+ * Resolves with true if its sessions have survived for `ms`. Throws errors that are fatal to the owner.
+ */
+async function sessionsSurvive(home: Home, databases: readonly string[], ms: number, stopped: AbortSignal): Promise<boolean> {
+  let batch: Batch | undefined
+  try {
+    batch = await home.begin(databases, [])
+    // A branch begins only with its first statement.
+    for (const name of databases) await batch.database(name).sql`select 1`
+    const until = performance.now() + Math.min(ms, controlMsMax)
+    do {
+      await pause(pingMs, stopped)
+      await batch.savepoint()
+      await batch.rollbackToSavepoint()
+    } while (performance.now() < until && !stopped.aborted)
+    return !stopped.aborted
+  } catch (error) {
+    if (isFatal(error)) throw error
+    // PostgreSQL's `transaction_timeout` (SQLSTATE 25P04) ends every long transaction, so it says nothing about an outside cause.
+    return HeadraceError.is(error) && error.details?.['sqlState'] === '25P04'
+  } finally {
+    await batch?.abort()
   }
 }

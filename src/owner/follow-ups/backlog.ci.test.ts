@@ -4,19 +4,19 @@ import { z } from 'zod'
 import { afterTest, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { resolveOptions } from '../../app/options.ts'
-import { serverMissing } from '../../dev-servers/test-support/servers.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { noCounts } from '../../home/contract.ts'
-import { accept, command, defineApp, followUp } from '../../index.ts'
+import { accept, command, defineApp, followUp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { TcpProxy } from '../../testing/tcp-proxy.ts'
+import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
 import { Backlog } from '../backlog/backlog.ts'
-import { entryOf } from '../command.ts'
+import { entryOf } from '../command-state.ts'
 
 test('a command from the queue does not overtake a follow-up that arrived while the memory was full', () => {
   const limits = resolveOptions({ memoryCommandsMax: 16, batchCommandsMax: 16 }, {})
-  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, blocked: [] })
+  const backlog = new Backlog({ limits, commands: new Map(), firstPosition: 1, counts: noCounts, liveCounts: noCounts, blocked: [] })
   const accepted = { command: null, key: 'k', id: 'id', digest: '', acceptedAt: 0 }
   const message = {
     command: 'c',

@@ -1,10 +1,9 @@
 /** What a batch needs from the owner's follow-ups. */
 import type { Entry } from '../../home/contract.ts'
 import type { FollowUpChanges } from '../../home/follow-up-contract.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import type { Sends } from './send.ts'
 
-/** What the commit of a batch does with its commands. */
 export interface BatchEffects {
   /** What the accepted commands send and cancel, in the order in which the commands ran. */
   readonly sends: Iterable<Sends>

@@ -16,10 +16,10 @@ import { applyLane, type FollowUpSummary, type StoredFollowUp } from '../../home
 import type { PerformHost, PerformRunner } from '../../link/perform-contract.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { crashPoint } from '../../std/crash-point.ts'
-import { publish } from '../../std/diagnostics.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { pluralize } from '../../std/text/format.ts'
 import type { Backlog } from '../backlog/backlog.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import type { QueueWatch } from '../command-queue/poison-messages.ts'
 import { isOutage } from '../failures/retry-policy.ts'
 import { CommitPlan } from './commit-plan.ts'
@@ -31,16 +31,16 @@ import { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { FollowUpLoader } from './loader.ts'
 import { Performs } from './performs.ts'
 import { Placeholders } from './placeholders.ts'
-import { AppSchedules } from './schedules.ts'
+import { AppSchedules } from './app-schedules.ts'
 
-/** The wall clock can jump, so a wait for a due time checks the clock at least this often, in milliseconds. */
+/** The wall clock can jump, so a wait for a due time checks the clock at least this often. */
 const clockPollMs = 1_000
-/** How long the follow-ups wait after home has failed, or while a limit is reached, in milliseconds. */
+/** How long the follow-ups wait after home has failed, or while a limit is reached. */
 const pauseMs = 200
 /** While callers are active, a batch gets this many follow-ups for each waiting command, and at least `shareMin`. */
 const sharePerCommand = 1.5
 const shareMin = 64
-/** Callers count as active for this long after one was last seen waiting, in milliseconds. */
+/** Callers count as active for this long after one was last seen waiting. */
 const callersActiveMs = 100
 
 export interface FollowUpDependencies {
@@ -48,7 +48,7 @@ export interface FollowUpDependencies {
   readonly home: Home
   readonly backlog: Backlog
   readonly ask: PerformHost['ask']
-  /** Passes follow-ups to another partition. Required if the definition is that of a partition. */
+  /** Required if the definition is that of a partition. */
   readonly deliver?: CrossPartitionDependencies['deliver'] | undefined
   /** Default: `perform` is called in this process. */
   readonly performRunner?: PerformRunner | undefined
@@ -66,7 +66,6 @@ export class FollowUps implements BatchFollowUps {
   readonly now: () => number
   /** Null if the app has no partitions. */
   readonly crossPartition: CrossPartition | null
-  /** Receives the rows that a commit has inserted or replaced. */
   onStored: (rows: readonly StoredFollowUp[]) => void = () => {}
   readonly #dependencies: FollowUpDependencies
   readonly #loader: FollowUpLoader
@@ -119,14 +118,18 @@ export class FollowUps implements BatchFollowUps {
     this.#mustRecordLocation = location === 'unknown' && this.performs.isUsed
     for (const row of accepted) loaded.setStage(row, 'accepted')
     for (const { lane, command, count } of groups) {
-      for (const queue of loaded.lane(lane).queues) queue.rewind()
+      for (const queue of loaded.queuePairOf(lane).queues) queue.rewind()
       if (!definition.commands.has(command))
-        this.#warn(
+        notify(
+          definition.name,
+          'warn',
           `Home has ${pluralize(count, 'follow-up')} of '${command}', which this app does not define. An hour after they are due, they become dead letters.`,
         )
     }
     if (this.performs.isPaused)
-      this.#warn(
+      notify(
+        definition.name,
+        'warn',
         'Home is a restored or moved copy, so perform is not called. If this is the live app, run headrace scheduled allow-perform.',
       )
   }
@@ -163,7 +166,7 @@ export class FollowUps implements BatchFollowUps {
   }
 
   get #hasReady(): boolean {
-    return (this.loaded.lanes.get(applyLane)?.size ?? 0) > 0
+    return (this.loaded.queuePairs.get(applyLane)?.size ?? 0) > 0
   }
 
   #needsCommit(now: number): boolean {
@@ -182,7 +185,7 @@ export class FollowUps implements BatchFollowUps {
     let commandsLeft = this.#share()
     let bytes = 0
     const acceptedAt = this.now()
-    for (const item of this.loaded.lane(applyLane).values()) {
+    for (const item of this.loaded.queuePairOf(applyLane).values()) {
       const { row, checked } = item
       if (commandsLeft === 0 || (bytes > 0 && bytes + sizeOf(row) > definition.options.batchBytesMax / 2)) return
       if (this.#loader.postponeIfRefused(item)) continue
@@ -199,10 +202,7 @@ export class FollowUps implements BatchFollowUps {
     }
   }
 
-  /**
-   * Returns how many follow-ups may join the next batch: at most half a batch. Callers wait for the whole batch, so while
-   * there are callers, the share also depends on their number.
-   */
+  /** Callers wait for the whole batch, so while there are callers, the follow-ups' share also depends on their number. */
   #share(): number {
     const { definition, backlog } = this.#dependencies
     const half = Math.max(1, Math.floor(definition.options.batchCommandsMax / 2))
@@ -221,7 +221,7 @@ export class FollowUps implements BatchFollowUps {
     const plan = this.#newPlan()
     for (const entry of entries) plan.accept(entry)
     const { changes } = plan
-    return changes === undefined ? null : { changes, committed: () => this.#committed(plan) }
+    return changes === undefined ? null : { changes, committed: () => plan.committed() }
   }
 
   prepare({ sends, finished, parked, dead }: BatchEffects): PreparedChanges | null {
@@ -243,7 +243,7 @@ export class FollowUps implements BatchFollowUps {
       this.#hasCommitted = true
       this.#mustRecordLocation = false
       schedulesCommitted?.()
-      this.#committed(plan)
+      plan.committed()
       this.onStored(changes.insert)
       this.performs.started(plan.started)
       this.placeholders.resume(plan.accepted)
@@ -255,12 +255,6 @@ export class FollowUps implements BatchFollowUps {
 
   #newPlan(): CommitPlan {
     return new CommitPlan(this.loaded, () => this.#dependencies.backlog.nextPosition(), this.now())
-  }
-
-  #committed(plan: CommitPlan): void {
-    const { home, backlog } = this.#dependencies
-    plan.committed()
-    backlog.admission.followUps = home.followUps.count()
   }
 
   /** Ends an iteration of the loop. Returns true if `flush` must follow, because no batch has committed the pending changes. */
@@ -282,18 +276,15 @@ export class FollowUps implements BatchFollowUps {
     })
   }
 
-  /** Records that a redrive has made a follow-up due again. */
   rescheduled(number: number): void {
     this.loaded.forget(number)
-    this.loaded.lane(applyLane).immediate.expect({ due: 0, number })
+    this.loaded.queuePairOf(applyLane).immediate.expect({ due: 0, number })
     this.#dependencies.backlog.wake()
   }
 
   /** Records that the row of a follow-up has been deleted for an operator. */
   deleted(number: number): void {
-    const { home, backlog } = this.#dependencies
     this.loaded.forget(number)
-    backlog.admission.followUps = home.followUps.count()
   }
 
   /** The loop must go on while home is unavailable, because it has to answer the callers. */
@@ -313,9 +304,5 @@ export class FollowUps implements BatchFollowUps {
   /** Admits no more follow-ups. The ends of calls are still stored. */
   stop(): void {
     this.#lifetime.end()
-  }
-
-  #warn(message: string): void {
-    publish('headrace:notice', () => ({ app: this.#dependencies.definition.name, level: 'warn', message }))
   }
 }

@@ -27,17 +27,18 @@ import type { CommitPlan } from './commit-plan.ts'
 import { type DueFollowUp, sizeOf } from './due-queue.ts'
 import type { LoadedFollowUps } from './loaded-follow-ups.ts'
 import { callPerform } from './perform-call.ts'
+import type { EndedCall } from '../observer.ts'
 
-/** How long a call is retried if its command sets no number of attempts, in milliseconds. Time without an owner does not count. */
+/** How long a call is retried if its command sets no number of attempts. Time without an owner does not count. */
 const retryingMsMax = 86_400_000
 /**
  * If `perform` runs in the owner's own process, the call itself may be what ends that process. After this many
  * consecutive calls without a recorded end, each further one then counts as a failure.
  */
 const startsMax = 5
-/** The longest delay that `perform` can ask for, in milliseconds. */
+/** The longest delay that `perform` can ask for. */
 const askedDelayMsMax = 30 * 86_400_000
-/** Code in the owner's own process cannot be ended. A call that has timed out there loses its slot after this long, in milliseconds. */
+/** Code in the owner's own process cannot be ended. A call that has timed out there loses its slot after this long. */
 const overrunMsMax = 3_600_000
 /** The parts of `stopTimeoutMs` for which an owner waits for its calls: until it aborts them, and afterwards. The rest is for the handover. */
 const windDownShare = 0.8
@@ -57,16 +58,6 @@ export interface PerformsDependencies {
   readonly wake: () => void
 }
 
-/** A call of `perform` that has returned or failed. */
-export interface EndedCall {
-  readonly command: string
-  readonly tenant: string
-  readonly id: string
-  readonly attempt: number
-  readonly ms: number
-  readonly failure: FollowUpFailure | null
-}
-
 type FailedCall = Extract<PerformEnd, { readonly failure: FollowUpFailure }>
 
 export class Performs {
@@ -78,7 +69,6 @@ export class Performs {
   readonly #dependencies: PerformsDependencies
   readonly #limiters = new Map<string, CallLimiter>()
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping'))
-  /** The number of calls whose end is still awaited. */
   #awaited = 0
   /** The batches that are not visible in every database yet, each with the positions of its commands. */
   readonly #unfinished = new Map<ReadonlySet<number>, Promise<void>>()
@@ -104,15 +94,16 @@ export class Performs {
     return [...this.#limiters].map(([command, { slotsTaken }]) => ({ command, calls: slotsTaken }))
   }
 
-  /** The times from which the rate limits allow the next calls. */
   get nextStartTimes(): number[] {
-    return [...this.#limiters].flatMap(([name, { nextStartAt }]) => (this.#dependencies.loaded.lane(name).size > 0 ? [nextStartAt] : []))
+    return [...this.#limiters].flatMap(([name, { nextStartAt }]) =>
+      this.#dependencies.loaded.queuePairOf(name).size > 0 ? [nextStartAt] : [],
+    )
   }
 
   canStart(now: number): boolean {
     for (const [name, limiter] of this.#limiters) {
-      const lane = this.#dependencies.loaded.lane(name)
-      if (lane.size > 0 && this.#freeSlots(name, limiter, now) > 0 && !lane.values((tenant) => limiter.freeFor(tenant) > 0).next().done)
+      const pair = this.#dependencies.loaded.queuePairOf(name)
+      if (pair.size > 0 && this.#freeSlots(name, limiter, now) > 0 && !pair.values((tenant) => limiter.freeFor(tenant) > 0).next().done)
         return true
     }
     return false
@@ -128,8 +119,8 @@ export class Performs {
     const { loaded, definition, now } = this.#dependencies
     let bytesLeft = definition.options.batchBytesMax
     for (const [name, limiter] of this.#limiters) {
-      const lane = loaded.lane(name)
-      if (lane.size + plan.waiting.size === 0) continue
+      const pair = loaded.queuePairOf(name)
+      if (pair.size + plan.waiting.size === 0) continue
       let free = this.#freeSlots(name, limiter, now())
       const plannedByTenant = new Map<string, number>()
       const hasSlot = (tenant: string): boolean => limiter.freeFor(tenant) > (plannedByTenant.get(tenant) ?? 0)
@@ -141,14 +132,14 @@ export class Performs {
         free -= 1
         bytesLeft -= sizeOf(row)
       }
-      for (const item of lane.values(hasSlot)) {
+      for (const item of pair.values(hasSlot)) {
         if (free <= 0 || bytesLeft <= 0) break
         if (!plan.removes(item.row)) start(item)
       }
       for (const item of plan.waiting.values()) {
         const { row, checked } = item
         if (free <= 0 || bytesLeft <= 0) break
-        if (row.lane === name && row.due === 0 && checked !== null && hasSlot(row.tenant) && lane.immediate.hasPlaceFor(row)) start(item)
+        if (row.lane === name && row.due === 0 && checked !== null && hasSlot(row.tenant) && pair.immediate.hasPlaceFor(row)) start(item)
       }
     }
   }

@@ -12,15 +12,14 @@ import type { TableSchema } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
-import { type Command, databasesOf } from '../command.ts'
+import { type Command, databasesOf } from '../command-state.ts'
 import type { DeclaredTable } from '../tables/schemas.ts'
 import { LiveSchemas, schemaFreshMs } from './live-schemas.ts'
 import { liveTablesOf } from './live-tables.ts'
 import { columnTagOf, type Tag, tableTagOf, tagsPerKeyMax } from './tags.ts'
 
-/** The first batch on a database, and the first after a pause, waits this long for the schemas. In milliseconds. */
+/** The first batch on a database, and the first after a pause, waits this long for the schemas. */
 const firstWaitMsMax = 2_000
-/** The delay before a schema that could not be read is tried again, in milliseconds. */
 const retryMs = 5_000
 
 export interface LiveTable {

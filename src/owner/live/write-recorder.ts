@@ -9,7 +9,7 @@ import type { AnyCommand } from '../../app/command.ts'
 import type { ColumnSchema, TableSchema } from '../../databases/table-contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { cascadeFrom, cascadeInto, type RelatedChange } from '../tables/cascades.ts'
-import { type Binding, type PredictedRow, sharesRows } from '../tables/declared-table-registry.ts'
+import { type Binding, type PredictedRow, sharesRows } from '../tables/bound-tables.ts'
 import { rowAfter, type Write, type WriteListener, type WriteShape } from '../tables/row-writes.ts'
 import type { LiveTable, TableKnowledge } from './table-knowledge.ts'
 import { type Change, columnTagOf, keysOf, type Tag, valueTagOf } from './tags.ts'
@@ -23,7 +23,6 @@ interface CoveredColumn {
   readonly values: Set<Tag>
 }
 
-/** Records the writes of one attempt of a batch. */
 export class WriteRecorder {
   readonly #knowledge: TableKnowledge
   /** By the table's tag. */
@@ -83,7 +82,6 @@ export class WriteRecorder {
         }
   }
 
-  /** Returns the keys that carry the change. */
   keys(): string[] {
     const change: Change = { tables: new Map(), values: new Set() }
     for (const [table, columns] of this.#written) {

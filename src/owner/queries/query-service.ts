@@ -5,12 +5,11 @@
  */
 import { findQuery, unknownQuery } from '../../app/query-access.ts'
 import type { Definition } from '../../app/definition.ts'
-import type { AnyQuery } from '../../app/query.ts'
-import { isCached, isLive, resultTtlMsDefault } from '../../app/query.ts'
+import { type AnyQuery, isCached, isLive, resultTtlMsDefault } from '../../app/query.ts'
 import type { Limits } from '../../app/options.ts'
 import { validateCaller, validateInput } from '../../app/validate.ts'
 import { withUserCodeTimeout } from '../../app/user-code-timeout.ts'
-import { checkKey } from '../../cache/options.ts'
+import { checkKey } from '../../components/cache/options.ts'
 import { tagKeyPrefix } from '../../home/cluster-contract.ts'
 import type { QueryLoader, QueryMessage } from '../../link/contract.ts'
 import { publish } from '../../std/diagnostics.ts'
@@ -24,7 +23,7 @@ import { checkComparable, liveKeyOf, liveKeyPrefix } from '../live/live-key.ts'
 import { type LiveResult, LiveResults } from '../live/live-results.ts'
 import { RecentQueries } from './recent-queries.ts'
 import { ResultCache } from './result-cache.ts'
-import { isCalledByRankedRun } from './run-ranks.ts'
+import { isCalledByRankedRun } from './run-rank.ts'
 
 /** The errors that a query itself has thrown, which may come from a cache of the app's own. */
 const loadErrors = new WeakSet<HeadraceError>()
@@ -37,7 +36,7 @@ type IsStale = (result: CachedResult) => boolean
 
 const bodyOf = (result: CachedResult): string => (typeof result === 'string' ? result : result.body)
 
-export class Queries implements QuerySource {
+export class QueryService implements QuerySource {
   readonly recent = new RecentQueries(performance.now())
   readonly #app: string
   readonly #queries: ReadonlyMap<string, AnyQuery>
@@ -54,10 +53,7 @@ export class Queries implements QuerySource {
   readonly #checks: Semaphore
   readonly #lifetime = new Lifetime()
 
-  /**
-   * `waitUntilFresh` returns a promise that resolves when the cache has dropped the results that other nodes
-   * invalidated. It returns null if there is nothing to wait for.
-   */
+  /** `waitUntilFresh` resolves when the cache has dropped what other nodes invalidated, or returns null if it need not wait. */
   constructor(
     { name, queries, options }: Pick<Definition, 'name' | 'queries' | 'options'>,
     loader: QueryLoader,
@@ -106,9 +102,9 @@ export class Queries implements QuerySource {
         `Query '${name}' is not live and has no key, so Headrace cannot know when its result changes. Add live: true. If the query uses SQL, add key: (input) => '…', and list that key in invalidates of the commands that change the result.`,
       )
     const timeoutMs = this.#timeoutOf(query)
-    // Validate the caller here, because the result under a key is served to every caller that passes validation.
-    // Await the validation only if it returns a promise. The supervising process can detect a hanging validation only during the
-    // synchronous part of this call, which an `await` would end.
+    // Validate the caller here, because the result under a key is served to every caller that passes validation. Await
+    // only a promise, because the supervisor can detect a hanging validation only during the synchronous part of this
+    // call.
     const validatedCaller = validateCaller(`query '${name}'`, definition.caller, message.caller, timeoutMs)
     if (validatedCaller instanceof Promise) onWait?.()
     const caller = (validatedCaller instanceof Promise ? await validatedCaller : validatedCaller) as never
@@ -182,7 +178,7 @@ export class Queries implements QuerySource {
     return result
   }
 
-  /** Drops all cached results. Use this when it is unknown which results are stale. */
+  /** Use this when it is unknown which results are stale. */
   clear(): Promise<void> {
     for (const listener of this.#listeners) listener(null)
     return this.#cache.clear()

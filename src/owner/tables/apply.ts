@@ -1,11 +1,11 @@
 /**
- * Applies a segment (a group of commands from one batch) whose commands declare `tables`. The commands run together if
- * possible (speculative-executor.ts), and otherwise one at a time under a savepoint (unbatched-access.ts). If a segment cannot be
- * applied as a whole, its parts are returned to the batch's list of segments.
+ * Applies a segment whose commands declare `tables`. The commands run together if possible (speculative-executor.ts),
+ * and otherwise one at a time under a savepoint (unbatched-access.ts). If a segment cannot be applied as a whole, its
+ * parts are returned to the batch's list of segments.
  */
 import type { AnyCommand, Decision, Handles, RunHandler, Submitted } from '../../app/command.ts'
 import { isRefusedStatement, violationOf } from '../../databases/failure-contract.ts'
-import type { Command } from '../command.ts'
+import type { Command } from '../command-state.ts'
 import { validateDecision } from '../batch/validate-handler-result.ts'
 import { isFromPrefetch } from '../failures/contended-rows.ts'
 import { decideRetry, isRowLocked } from '../failures/retry-policy.ts'
@@ -27,12 +27,12 @@ import {
   skipIfHeldBack,
   submittedOf,
 } from '../batch/attempt-state.ts'
-import { runDirectly } from './unbatched-access.ts'
+import { runUnbatched } from './unbatched-access.ts'
 import { tablesOf } from './table-handle.ts'
-import { predictionsOf } from './prefetch.ts'
-import { BoundTables } from './declared-table-registry.ts'
-import type { SpeculativeRun } from './speculative-handler-run.ts'
-import { type SegmentHost, TableSegment } from './speculative-executor.ts'
+import { predictorOf } from './prefetch-predictor.ts'
+import { BoundTables } from './bound-tables.ts'
+import type { SpeculativeRun } from './speculative-run.ts'
+import { type SegmentHost, SpeculativeExecutor } from './speculative-executor.ts'
 
 const reusableMax = 100
 
@@ -60,9 +60,9 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     const bound = earlier?.takeOver(batch) ?? (await BoundTables.of(schemas, batch, definitions, isAlone(first)))
     if (!isAlone(first) && markUnbatched(attempt, commands, bound)) return requeue(attempt, [commands])
     const isGuarded = commands.some((command) => violations.isGuarded(command))
-    const segment = new TableSegment(hostOf(attempt, commands, bound))
+    const executor = new SpeculativeExecutor(hostOf(attempt, commands, bound))
     if (attempt.awaitTurn !== undefined) {
-      if (!isAlone(first) && !isGuarded && !contention.watchesHandlers) await segment.speculate(commands, attempt.awaitTurn)
+      if (!isAlone(first) && !isGuarded && !contention.watchesHandlers) await executor.speculate(commands, attempt.awaitTurn)
       await attempt.awaitTurn()
     }
     layout = bound
@@ -70,8 +70,8 @@ export async function applyTables(attempt: AttemptState, candidates: readonly Co
     if (layout.triggerMayTakeId) violations.expectRefusal(commands, 'id')
     if (isAlone(first)) return await applyAlone(attempt, commands, layout)
     if (contention.watchesHandlers) await contention.beforeHandler(batch, commands)
-    if (isGuarded) return await applyOrUndo(attempt, commands, layout, segment)
-    await applyTogether(attempt, commands, layout, segment, attempt.mayDefer && !contention.isActive)
+    if (isGuarded) return await applyOrUndo(attempt, commands, layout, executor)
+    await applyTogether(attempt, commands, layout, executor, attempt.mayDefer && !contention.isActive)
     if (layout.isReusable) schemas.reusable.set(names, layout)
   } catch (error) {
     // Reading the schemas again would wait for a locked table that only a prefetch has used.
@@ -85,7 +85,7 @@ const definitionOf = ({ definition }: Command): AnyCommand => definition as AnyC
 const handlerOf = (command: Command): ((context: object) => Promise<Decision> | Decision) =>
   (definitionOf(command).handlers as RunHandler<unknown, Handles, Decision>).run as never
 
-/** Schedules these segments (groups of the batch's commands) to run next, in the given order. */
+/** Makes these segments run next, in the given order. */
 function requeue({ remainingSegments }: AttemptState, segments: readonly (readonly Command[])[]): void {
   for (const segment of segments.toReversed()) remainingSegments.push(segment)
 }
@@ -106,7 +106,7 @@ function beginTimes({ remainingSegments, violations }: AttemptState, commands: r
   if (layout.hasGuardedTimes) violations.expectRefusal(commands, 'time')
 }
 
-/** Applies the commands one at a time, each under a savepoint. All of the commands must have the same name. */
+/** All of the commands must have the same name. */
 async function applyAlone(attempt: AttemptState, commands: readonly Command[], layout: BoundTables): Promise<void> {
   const [first] = commands as [Command]
   const handler = handlerOf(first)
@@ -123,7 +123,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
       const bindings = layout.bindingsOf(definitionOf(first))
       attempt.liveWrites?.recordReads(definitionOf(first), bindings)
       const onWrite = attempt.liveWrites?.listenerFor(definitionOf(first))
-      return runDirectly(batch, bindings, { hasSql, reruns, onWrite }, (tables) => handler({ ...context, tables }))
+      return runUnbatched(batch, bindings, { hasSql, reruns, onWrite }, (tables) => handler({ ...context, tables }))
     },
     finish(check, { entry: { acceptedAt } }) {
       heartbeats.alive(timeoutMs)
@@ -137,7 +137,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
       for (const times of layout.insertTimes) times.recordAccepted()
     },
   })
-  // Verify the table schemas, so that a command is not blamed for a failure that an outdated schema caused.
+  // A command must not be blamed for a failure that an outdated schema caused.
   if (batch.failure === null) await layout.verify()
 }
 
@@ -148,7 +148,7 @@ async function applyAlone(attempt: AttemptState, commands: readonly Command[], l
 async function endsWithoutWrites(attempt: AttemptState, command: Command, layout: BoundTables): Promise<boolean> {
   const { batch } = attempt
   let hasEnded = false
-  const segment = new TableSegment({
+  const executor = new SpeculativeExecutor({
     ...hostOf(attempt, [command], layout),
     mustRunAlone: () => undefined,
     settle(_, run) {
@@ -159,7 +159,7 @@ async function endsWithoutWrites(attempt: AttemptState, command: Command, layout
   })
   await batch.savepoint()
   try {
-    await segment.apply([command])
+    await executor.apply([command])
   } catch (error) {
     if (!isRefusedStatement(batch.failure)) throw error
   }
@@ -167,11 +167,13 @@ async function endsWithoutWrites(attempt: AttemptState, command: Command, layout
   return hasEnded
 }
 
-/**
- * Applies the table commands together, like `applyTogether`, but under a savepoint. If the database refuses a write,
- * the commands are rerun in smaller groups until the violating command is isolated.
- */
-async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], layout: BoundTables, segment: TableSegment): Promise<void> {
+/** Like `applyTogether`, but under a savepoint. After a refused write, reruns smaller groups until the violation is isolated. */
+async function applyOrUndo(
+  attempt: AttemptState,
+  commands: readonly Command[],
+  layout: BoundTables,
+  executor: SpeculativeExecutor,
+): Promise<void> {
   const { batch, results, waitingKeys, violations } = attempt
   const [failed, behind, left, keys] = [
     results.failed.length,
@@ -181,7 +183,7 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
   ]
   await batch.savepoint()
   try {
-    await applyTogether(attempt, commands, layout, segment, false)
+    await applyTogether(attempt, commands, layout, executor, false)
     await batch.releaseSavepoint()
   } catch (error) {
     const violation = violationOf(batch.failure)
@@ -204,32 +206,28 @@ async function applyOrUndo(attempt: AttemptState, commands: readonly Command[], 
   }
 }
 
-/**
- * Applies the commands with shared reads and writes. If `mayDefer` is true and no other group of commands follows in
- * the batch, the last writes are sent together with the commit.
- */
+/** If `mayDefer` is true and no other segment follows, the last writes are sent together with the commit. */
 async function applyTogether(
   attempt: AttemptState,
   commands: readonly Command[],
   layout: BoundTables,
-  segment: TableSegment,
+  executor: SpeculativeExecutor,
   mayDefer: boolean,
 ): Promise<void> {
   const { batch, results, limits, schemas } = attempt
   const startedAt = performance.now()
-  const { host } = segment
-  const count = await segment.apply(commands)
+  const { host } = executor
+  const count = await executor.apply(commands)
   if (count < commands.length) requeue(attempt, [commands.slice(count)])
   const decidedAt = performance.now()
   results.times.decideMs += decidedAt - startedAt
   if (mayDefer && batch.pipelineCalls !== undefined && attempt.remainingSegments.length === 0 && attempt.deferred === null) {
-    batch.pipelineCalls(() => Promise.all([segment.flush(), layout.verify()]), true).catch(() => schemas.clear())
+    batch.pipelineCalls(() => Promise.all([executor.flush(), layout.verify()]), true).catch(() => schemas.clear())
     return
   }
-  // `verify` checks the table definitions, and fails if a table was altered. That is not a failure of a handler, so its error is
-  // rethrown unchanged.
-  const finish = () => Promise.all([segment.flush(), Promise.allSettled([layout.verify()])])
-  // The buffered table writes are sent here on their own, but get the same timeout as if they were sent with the commit.
+  // An altered table is not a failure of a handler, so the error of `verify` is rethrown unchanged.
+  const finish = () => Promise.all([executor.flush(), Promise.allSettled([layout.verify()])])
+  // The writes get the same timeout as if they were sent with the commit.
   const [, [verified]] = await host.roundTrip(finish, Math.max(host.timeoutMs, limits.statementTimeoutMs))
   if (verified.status === 'rejected') throw verified.reason
   try {
@@ -250,7 +248,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
   return {
     timeoutMs,
     costs: attempt.costs,
-    predictions: attempt.mayDefer && !attempt.contention.isActive ? predictionsOf(layout) : null,
+    predictor: attempt.mayDefer && !attempt.contention.isActive ? predictorOf(layout) : null,
     timeoutMsOf,
     roundTrip,
     checkDeferred: async () => batch.endScope?.(false),
@@ -266,7 +264,7 @@ function hostOf(attempt: AttemptState, commands: readonly Command[], layout: Bou
       run.submitted = submittedOf(command, inputForHandler(attempt.inputs, command))
       if (command.entry.followUp !== undefined)
         return handlerOf(command)(Object.assign({ tables, databases: noDatabases, signal }, run.submitted))
-      // The fields are listed explicitly, because an object spread with additional fields is slow on Node 20.
+      // The fields are listed explicitly, because this runs for every command, and an object spread is slower.
       const { input, id, key, tenant, caller, position, acceptedAt } = run.submitted
       return handlerOf(command)({ input, id, key, tenant, caller, position, acceptedAt, tables, databases: noDatabases, signal })
     },
@@ -277,8 +275,7 @@ function settle(attempt: AttemptState, command: Command, run: SpeculativeRun): b
   try {
     const decision = validateDecision(command.entry.command, run.result() as Decision)
     recordDecision(attempt, command, run.submitted as Submitted<unknown>, decision)
-    // Check again whether the command needs a fallback. The handler's result may contain a row with a column value that only the
-    // database knows. This is detected only when the result is serialized.
+    // The result may contain a value that only the database knows, which shows only when the result is serialized.
     run.isSettled = run.fallback === null
     if (run.isSettled) return decision.accepted
   } catch (error) {

@@ -8,7 +8,7 @@ import type { TableSchema } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { microsecondsOf, preciseIsoText } from '../../std/precise-dates.ts'
 import { type StringType, stringTypeOf } from '../../std/string-columns.ts'
-import type { PredictedRow } from './declared-table-registry.ts'
+import type { PredictedRow } from './bound-tables.ts'
 
 interface SortedTable {
   readonly key: readonly string[]
@@ -18,7 +18,6 @@ interface SortedTable {
 
 type Comparable = null | number | bigint | string | Uint8Array
 
-/** Returns the rows in the order of their keys. */
 export function sortByKey<R extends PredictedRow>(rows: R[], { key, schema }: SortedTable): R[] {
   if (rows.length < 2) return rows
   const columns = key.map((name) =>

@@ -1,9 +1,9 @@
 /** Describes a handler's read as a request to the row cache. */
 import type { SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
-import { type PredictedRow, spellingOf } from './declared-table-registry.ts'
-import type { Filter } from './selection-filter.ts'
-import type { ReadCall } from './table-access-base-class.ts'
+import { type PredictedRow, spellingOf } from './bound-tables.ts'
+import type { SelectionFilter } from './selection-filter.ts'
+import type { ReadCall } from './table-access.ts'
 
 export interface Lookup extends ReadCall {
   /**
@@ -12,21 +12,18 @@ export interface Lookup extends ReadCall {
    */
   readonly id: string | null
   /** Set for 'find' and 'count'. */
-  readonly filter: Filter | null
+  readonly filter: SelectionFilter | null
   /** The last wave that locked a row which the handler had received before this lookup, or 0. */
   readonly after: number
 }
 
-/** The result of a lookup: a row or null for 'get', a list of rows for 'find', and a number for 'count' and 'id'. */
+/** A row or null for 'get', a list of rows for 'find', and a number for 'count' and 'id'. */
 export type LookupResult = PredictedRow | readonly PredictedRow[] | SqlValue
 
 export const isSameResult = (a: LookupResult | undefined, b: LookupResult): boolean =>
   a === b || (Array.isArray(a) && Array.isArray(b) && a.length === b.length && a.every((row, index) => row === b[index]))
 
-/**
- * Each call of `nextId` reserves a row id, which is stored in the row cache. Returns the cache key for the nth call
- * of the command with this index in its segment.
- */
+/** Returns the cache key for the nth call of `nextId` by the command with this index in its segment. */
 export const reservationOf = (index: number, nth: number): string => `${index} ${nth}`
 
 /** Sorts the results of `reservationOf` by command, and then by call. */

@@ -1,44 +1,40 @@
 /**
- * Caches the rows that one segment (a group of commands within a batch) uses, including the changes of the commands
- * accepted so far. The cache predicts the effect of each accepted write, and evicts rows if it cannot. A *wave* is one
- * round trip that sends the pending writes and reads all requested rows.
+ * Caches the rows that one segment uses, including the changes of the commands accepted so far. The cache predicts the
+ * effect of each accepted write, and evicts rows if it cannot. A *wave* is one round trip that sends the pending writes
+ * and reads all requested rows.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
-import type { Fallback } from '../costs/handler-time-accounting.ts'
+import type { Fallback } from '../batch/cost-accounting.ts'
 import { CachedTable } from './cached-table.ts'
 import type { BoundTable } from './bound-table.ts'
-import { idOf, type PredictedRow } from './declared-table-registry.ts'
+import { idOf, type PredictedRow } from './bound-tables.ts'
 import { awaitPreparedIds } from './locks-across-databases.ts'
 import { hasUnknown, type Lookup, type LookupResult, textOf } from './lookups.ts'
 import { asInsert } from './missing-rows.ts'
 import { idValue } from './reserved-ids.ts'
 import { afterSideEffects, needsLock, rowAfter, select, shapeOf, type Write, type WriteListener } from './row-writes.ts'
-import type { Filter } from './selection-filter.ts'
+import type { SelectionFilter } from './selection-filter.ts'
 import { readSelections } from './selection-reads.ts'
 import { type Change, changeOf } from './selection-results.ts'
 import { idSourceOf, idSourcesAdvancedBy } from './shared-sequences.ts'
-import { WriteLog } from './write-buffer.ts'
+import { WriteBuffer } from './write-buffer.ts'
 
-/**
- * The maximum number of rows that one segment (a group of table commands that are applied together) may read. A batch
- * that needs more rows is split.
- */
+/** A batch whose segment needs more rows is split. */
 const segmentRowsMax = 250_000
 
 export class RowCache {
-  /** The reason for the most recent eviction from the cache. */
   lastEvictionReason: Fallback | null = null
   writeCount = 0
   /** True once the first runs have ended. See `CachedSelections.plan`. */
   isValidating = false
   waves = 0
   readonly #tables = new Map<BoundTable, CachedTable>()
-  readonly #log = new WriteLog()
-  /** The keys that the next wave prefetches, by table and row id. See `prefetch.ts`. */
+  readonly #writeBuffer = new WriteBuffer()
+  /** The keys that the next wave prefetches, by table and row id. See `prefetch-predictor.ts`. */
   readonly #prefetched = new Map<BoundTable, Map<string, Row>>()
   readonly #awaitPrepared: (() => Promise<unknown>) | null
   #rowsRead = 0
@@ -48,7 +44,7 @@ export class RowCache {
     this.#awaitPrepared = awaitPrepared
   }
 
-  /** Returns the cached result of a row lookup, or undefined if the rows must first be read from the database. */
+  /** Returns undefined if the rows must first be read from the database. */
   peek(lookup: Lookup): LookupResult | undefined {
     return this.#cacheFor(lookup).peek(lookup)
   }
@@ -58,7 +54,7 @@ export class RowCache {
     return this.#cacheOf(lookup.table).lockWaveOf(lookup, found)
   }
 
-  /** Adds the lookup to the next database round trip, unless its result is cached and fresh, in which case it returns true. */
+  /** Adds the lookup to the next wave, unless its result is cached and fresh, in which case it returns true. */
   request(lookup: Lookup): boolean {
     const cache = this.#cacheFor(lookup)
     if (cache.isFresh(lookup)) return true
@@ -76,7 +72,6 @@ export class RowCache {
     return this.#cacheOf(idSourceOf(table)).commandOf(row[table.idColumn]) === index
   }
 
-  /** Returns the cached row with this id, or undefined. */
   rowOf(table: BoundTable, id: string): PredictedRow | undefined {
     return this.#cacheOf(table).rows.get(id) ?? undefined
   }
@@ -89,27 +84,24 @@ export class RowCache {
     for (const cache of this.#tables.values()) if (cache.requested.length > 0) cache.requested = []
   }
 
-  /**
-   * Sends the pending writes and reads the requested rows in one round trip. Some lookups may need another round trip.
-   * Do not call `commit` until the promise has settled.
-   */
+  /** Runs one wave. Some lookups may need another wave. Do not call `commit` until the promise has settled. */
   async load(): Promise<void> {
     this.waves += 1
-    const writes = this.#log.send()
+    const writes = this.#writeBuffer.send()
     const reads: Promise<() => number>[] = []
     const reservations: [BoundTable, Lookup[]][] = []
     for (const [table, cache] of this.#tables) {
       if (cache.requested.length === 0) continue
       // Any handler that has a lock from an earlier wave may use the results.
       const waitsForWriters = table.spansDatabases && this.waves > 1
-      const filters: Filter[] = []
+      const filters: SelectionFilter[] = []
       const groupOf = (lookup: Lookup): string =>
         lookup.kind === 'get' && (lookup.id === null || cache.readsAlone) ? textOf(lookup) : lookup.kind
       for (const lookups of groupBy(cache.requested, groupOf).values()) {
         const distinct = () => [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
         if (lookups[0].kind === 'id') reservations.push([table, distinct()])
         else if (lookups[0].kind === 'get') reads.push(this.#read(table, distinct(), waitsForWriters))
-        else for (const { filter } of lookups) filters.push(filter as Filter)
+        else for (const { filter } of lookups) filters.push(filter as SelectionFilter)
       }
       const wave = { number: this.waves, rowsMax: segmentRowsMax, waitsForWriters }
       if (filters.length > 0) reads.push(...readSelections(table, cache, cache.selections.plan(filters, this.isValidating), wave))
@@ -121,28 +113,27 @@ export class RowCache {
     }
     this.#prefetched.clear()
     for (const [table, lookups] of reservations) reads.push(this.#reserve(table, lookups))
-    // A failed statement must leave nothing in the row cache, so the results are stored only after all statements have succeeded.
+    // A failed statement must leave nothing in the cache, so the results are stored only after all statements have succeeded.
     const [stores] = await Promise.all([Promise.all(reads), ...writes])
     for (const store of stores) this.#rowsRead += store()
-    if (this.#awaitPrepared !== null) this.#log.addBarrier(this.#awaitPrepared)
+    if (this.#awaitPrepared !== null) this.#writeBuffer.addBarrier(this.#awaitPrepared)
     if (this.#rowsRead > segmentRowsMax)
       throw new HeadraceError('table-limit', `The handler read more than ${segmentRowsMax} rows. Split the work into several commands.`)
   }
 
-  /** See `WriteLog.addBarrier`. */
+  /** See `WriteBuffer.addBarrier`. */
   addBarrier(action: () => Promise<unknown>): void {
-    this.#log.addBarrier(action)
+    this.#writeBuffer.addBarrier(action)
   }
 
-  /** Sends the statements for all buffered writes that have not been sent to the database yet. */
   flush(): Promise<unknown> {
-    return Promise.all(this.#log.send())
+    return Promise.all(this.#writeBuffer.send())
   }
 
   /**
-   * Applies the writes of an accepted command to the row cache, and adds them to the writes that will be sent to the
-   * database. `index` is the place of the command in its segment. If `keepsOrder` is true, a write that `mustFollowLocks` overtakes no earlier one.
-   * `onWrite` gets each write with its row, as far as that is known.
+   * Applies the writes of an accepted command to the cache, and buffers them. `index` is the place of the command in
+   * its segment. If `keepsOrder` is true, a write that `mustFollowLocks` overtakes no earlier one. `onWrite` gets each
+   * write with its row, as far as that is known.
    */
   commit(writes: readonly Write[], index: number, keepsOrder: boolean, onWrite?: WriteListener): void {
     // A trigger may read the id that the session has generated last, so the command's earlier new rows keep their place.
@@ -151,7 +142,7 @@ export class RowCache {
     for (let nth = 0; nth < writes.length; nth++) {
       const write = afterSideEffects(writes[nth] as Write, earlierFallback)
       earlierFallback ??= write.shape.sideEffectFallback
-      if ((keepsOrder && this.mustFollowLocks(write)) || (nth < lastWithEffects && write.shape.createsRows)) this.#log.addBarrier()
+      if ((keepsOrder && this.mustFollowLocks(write)) || (nth < lastWithEffects && write.shape.createsRows)) this.#writeBuffer.addBarrier()
       this.#commitWrite(write, index, onWrite)
     }
   }
@@ -175,7 +166,8 @@ export class RowCache {
     const { table, method } = shape
     const cache = this.#cacheOf(table)
     const isLocked = id !== null && cache.isLocked(id)
-    if (!isLocked && needsLock(write) && !(shape.createsRows && id !== null && cache.rows.get(id) === null)) this.#log.lockFirst(write)
+    if (!isLocked && needsLock(write) && !(shape.createsRows && id !== null && cache.rows.get(id) === null))
+      this.#writeBuffer.lockFirst(write)
     const isNewId = shape.createsRows && this.isNewId(table, index, values)
     if (!isLocked && id !== null && shape.sideEffectFallback === null)
       cache.predictLock(write, id, this.waves + 1, isNewId || write.hasRandomKey === true)
@@ -192,7 +184,7 @@ export class RowCache {
     } else if (id === null && table.key.length > 0) cache.clear()
     if (shape.sideEffectFallback !== null || id === null) {
       onWrite?.(write)
-      return this.#log.push(write)
+      return this.#writeBuffer.push(write)
     }
 
     // The handler has not seen that the row is missing, so its write must reach a row that another transaction has inserted since.
@@ -202,21 +194,21 @@ export class RowCache {
     const change = cache.selections.isUsed ? changeOf(write, before) : null
     if (change !== null) this.#blameLoss(change, cache.selections.apply(change, cache.unchangedSince(id)))
     // A written row that no handler has read is added to the row cache only if a later `find` call may need it.
-    if (before === undefined && (change === null || (method !== 'insert' && method !== 'delete'))) return this.#log.push(write)
+    if (before === undefined && (change === null || (method !== 'insert' && method !== 'delete'))) return this.#writeBuffer.push(write)
     const after = change === null ? rowAfter(write, before ?? null) : change.after
     cache.rows.set(id, after)
     // The prediction holds only if the row is still missing. An insert fails otherwise.
-    if (method === 'upsert' && before === null) this.#log.push(asInsert(write))
-    else this.#log.push(method === 'add' && after !== null ? asUpdate(write, after) : write, before)
+    if (method === 'upsert' && before === null) this.#writeBuffer.push(asInsert(write))
+    else this.#writeBuffer.push(method === 'add' && after !== null ? asUpdate(write, after) : write, before)
   }
 
-  /** Evicts the cached rows that contain a value that only the database can compute, so that the next round trip reads them again. */
+  /** Evicts the rows with a value that only the database can compute, so that the next wave reads them again. */
   evictUnknown(): void {
     for (const cache of this.#tables.values()) for (const [id, row] of cache.rows) if (hasUnknown(row)) cache.evict(id)
   }
 
   /** Records why a change has made the result of this selection uncertain. */
-  #blameLoss({ isBlind, after }: Change, lost: Filter | null): void {
+  #blameLoss({ isBlind, after }: Change, lost: SelectionFilter | null): void {
     if (lost === null) return
     const column = lost.columns.find((name) => after?.[name] === unknown)
     const reason = isBlind || after === null ? 'dependent-read' : column === undefined ? 'key-comparison' : 'unknown-value'

@@ -4,9 +4,9 @@ import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
 import { isDate } from '../../std/date.ts'
 import { describeType } from '../../std/options/arguments.ts'
-import type { TableAccess } from './table-access-base-class.ts'
+import type { TableAccess } from './table-access.ts'
 import type { BoundTable } from './bound-table.ts'
-import { type Binding, idOf } from './declared-table-registry.ts'
+import { type Binding, idOf } from './bound-tables.ts'
 import { adviceForMissingKey, nextIdProblemOf } from './id-column.ts'
 import { mapValue } from './mapped-rows.ts'
 import type { DeclaredTable } from './schemas.ts'
@@ -14,7 +14,6 @@ import { shapeOf, type Write, type WriteMethod } from './row-writes.ts'
 import { SnapshotCheck } from './snapshot-check.ts'
 import { areLoopArguments, isObject, ReadHandle } from './read-handle.ts'
 
-/** Creates the `tables` object for one execution of a handler. */
 export function tablesOf(bindings: readonly Binding[], access: TableAccess): object {
   access.snapshotCheck = SnapshotCheck.forTables(bindings)
   const handles: Record<string, TableHandle> = {}

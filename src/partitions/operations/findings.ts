@@ -1,21 +1,21 @@
 /** Collects the findings and the components of all partitions. A partition that does not respond is itself reported. */
 import type { DatabaseHandle } from '../../databases/contract.ts'
 import { shardsOf } from '../../app/partitioning.ts'
-import type { AttentionResult } from '../../link/attention-contract.ts'
-import { partitionFindings, partitionsLabel } from '../../link/cluster-diagnostics.ts'
-import { componentKinds, componentOperations, notOpenMessage, unreadGroup } from '../../link/component-attention.ts'
+import type { AttentionResult } from '../../std/attention-contract.ts'
+import { partitionFindings, partitionsLabel } from '../../operate/doctor/cluster-diagnostics.ts'
+import { componentKinds, componentOperations, notOpenMessage, unreadGroup } from '../../operate/attention/component-attention.ts'
 import type { Operations } from '../../link/contract.ts'
 import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 import type { PartitionView } from '../../link/partition-contract.ts'
-import { databasesOperation } from '../../owner/health/database-probes.ts'
+import { databasesOperation } from '../../operate/doctor/database-probes.ts'
 import { resultOf } from '../../std/attention-sources.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { change, type Owners } from './owners.ts'
 
-/** The maximum number of different findings that are reported for one check and level. */
+/** The limit applies to each check and level. */
 const findingsMax = 5
-/** This timeout is longer than the read of one component, and shorter than the caller's timeout. In milliseconds. */
+/** This timeout is longer than the read of one component, and shorter than the caller's timeout. */
 const componentsMsMax = 2_750
 
 export function findingOperations(owners: Owners, databases: readonly DatabaseHandle[], views: () => readonly PartitionView[]) {
@@ -71,7 +71,7 @@ export function findingOperations(owners: Owners, databases: readonly DatabaseHa
   } satisfies Partial<Operations>
 }
 
-/** Reports equal findings once, and names their partitions unless all partitions have passed the check. `lists` has one entry per partition. */
+/** Reports equal findings once, and names their partitions unless all have passed. `lists` has one entry per partition. */
 function mergeFindings(lists: readonly (readonly Finding[])[]): Finding[] {
   const all = lists.flatMap((findings, partition) => findings.map((each) => ({ each, partition })))
   return [...groupBy(all, ({ each }) => `${each.check} ${each.level}`).values()].flatMap((ofCheck) => {

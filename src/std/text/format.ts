@@ -1,6 +1,6 @@
 /** Formats numbers, sizes, durations and times for people. */
 
-/** The number formatter is created on first use, because creating the first formatter in a process takes about 20 ms. */
+/** Created on first use, because creating the first formatter in a process takes about 20 ms. */
 let integerFormat: Intl.NumberFormat | undefined
 
 /** Rounds to an integer and groups the digits: 12,345. */
@@ -57,3 +57,6 @@ export function formatZonedTime(ms: number, timeZone: string): string {
   // The Swedish format is that of ISO 8601.
   return `${weekday} ${date.toLocaleString('sv-SE', { timeZone }).replace(/:00$/, '')} ${timeZone}`
 }
+
+/** Rounds to three decimals, which keeps JSON documents short. */
+export const rounded = (value: number): number => Math.round(value * 1_000) / 1_000

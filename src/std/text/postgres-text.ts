@@ -12,7 +12,7 @@ import { isDate } from '../date.ts'
 import { HeadraceError } from '../errors/errors.ts'
 import { valueRefusedError } from '../errors/value-refused.ts'
 import { infiniteDate, isInfiniteDate, preciseIsoText, withMicroseconds } from '../precise-dates.ts'
-import type { SqlValue } from '../../databases/contract.ts'
+import type { SqlValue } from '../sql-values.ts'
 
 const oid = { bool: 16, bytea: 17, int8: 20, int2: 21, int4: 23, oid: 26, float4: 700, float8: 701, timestamp: 1114, timestamptz: 1184 }
 
@@ -59,7 +59,7 @@ function parseUnusualTimestamp(value: string): Date {
   throw new HeadraceError('sql-failed', `PostgreSQL returned the timestamp '${value}', which a Date cannot represent. Select it as text.`)
 }
 
-/** Converts a value to PostgreSQL's text format. If `keepsMicroseconds` is false, a date is written with milliseconds only. */
+/** If `keepsMicroseconds` is false, a date is written with milliseconds only. */
 export function postgresTextOf(value: SqlValue | undefined, column: string, keepsMicroseconds = true): string | null {
   switch (typeof value) {
     case 'string':
@@ -78,7 +78,7 @@ export function postgresTextOf(value: SqlValue | undefined, column: string, keep
   }
 }
 
-/** Formats a date as a PostgreSQL timestamp. Unlike ISO 8601, PostgreSQL accepts no plus or minus before the year, and has no year 0. */
+/** Unlike ISO 8601, PostgreSQL accepts no plus or minus before the year, and has no year 0. */
 function timestampText(date: Date, keepsMicroseconds: boolean): string {
   const [year, text] = [date.getUTCFullYear(), keepsMicroseconds ? preciseIsoText(date) : date.toISOString()]
   if (year >= 1 && year <= 9_999) return text

@@ -1,12 +1,12 @@
 /** Asks the server which input rows match an existing row, and which of them match the same row. */
 import { rowsOf } from '../../../connections/mysql/results.ts'
 import { positionsColumn } from '../../sql/returning.ts'
-import { quoted, type TableMetadata } from '../catalog/table-metadata.ts'
+import { quoted, type TableMetadata } from '../catalog/table-metadata-cache.ts'
 import { asStored, type Column } from './columns.ts'
 import { columnIndexOf, type LiteralRows, type StatementSender } from './statement-sender.ts'
 import { type KeyedTable, type Literals, lookupStatement } from './updates.ts'
 
-/** Returns an SQL expression that encodes the stored values of a key as a string. Different values produce different strings. */
+/** Encodes the stored values of a key as a string in SQL. Different values produce different strings. */
 export const storedKeyText = (key: readonly Column[], from = ''): string =>
   `concat_ws(',', ${key.map(({ name, kind }) => `hex(cast(${from}${quoted(name)}${kind === 'float' ? ' + 0e0' : ''} as binary))`).join(', ')})`
 

@@ -7,7 +7,7 @@ import type { Connection, RunOptions } from '../../../connections/mysql/connecti
 import { execute, rowsOf, shortFloatsOf } from '../../../connections/mysql/results.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Row, SqlValue } from '../../contract.ts'
-import type { TableMetadata } from '../catalog/table-metadata.ts'
+import type { TableMetadata } from '../catalog/table-metadata-cache.ts'
 import { shortestFloat } from '../../sql/value-types.ts'
 import { isLossyFloat } from './columns.ts'
 import { variablesOf } from './session-variables.ts'
@@ -49,10 +49,7 @@ export async function restoreFloatPrecision(rows: Row[], connection: Connection,
   }
 }
 
-/**
- * Returns the requested FLOAT columns that the server prints with only six digits. They must be selected as doubles,
- * which the server prints in full.
- */
+/** Returns the requested columns that must be selected as doubles. */
 export function lossyFloatsOf({ columns, floatColumns }: TableMetadata, wanted: readonly string[] | undefined): readonly string[] {
   return wanted === undefined ? floatColumns : wanted.filter((name) => isLossyFloat(columns.get(name.toLowerCase())))
 }

@@ -3,7 +3,7 @@
  * has other privileges. So each combination of a role and a search path has its own cache of table metadata.
  */
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
-import { TableMetadataCache } from '../catalog/table-metadata.ts'
+import { TableMetadataCache } from '../catalog/table-metadata-cache.ts'
 
 export interface NameResolution {
   readonly role: string
@@ -27,7 +27,7 @@ export const nameResolutionOf = ({ rows: [row] }: Result): NameResolution => ({
   parserSettings: String(row?.['parser_settings']),
 })
 
-/** The maximum number of metadata caches per database. The oldest cache is dropped first. */
+/** The limit applies to each database. */
 const cachesMax = 256
 const caches = new WeakMap<TableMetadataCache, Map<string, TableMetadataCache>>()
 

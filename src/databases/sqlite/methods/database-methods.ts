@@ -34,21 +34,23 @@ import { changedColumns, nonKeyColumns, IdentifierQuoter, refuseSystemTables, st
 import { valueRefusedError } from '../../../std/errors/value-refused.ts'
 import { allRows, type BindValue, exactRows, isSafe, narrowInteger, semicolons } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
-import { isLargeInteger, LegacyKeys, findArithmeticOperands } from './large-numbers.ts'
-import { type PackedRows, packRows, withoutColumns } from './flattened-row-values.ts'
+import { isLargeInteger, findArithmeticOperands } from './large-numbers.ts'
+import { LegacyKeys } from './legacy-keys.ts'
+import { type PackedRows, rowOf, withoutColumns } from './flattened-row-values.ts'
 import { isCheckFailure, type RowStatement, rowStatement, updateOfExistingRow } from './checked-amounts.ts'
 import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
 import { WholeReal, withTimeValues } from '../catalog/time-defaults.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
 
-/** A call of a database method, with its row arguments in the form of `PackedRows`. */
+/** An alias that no ordinary column has. */
+const storedKeyColumn = 'headrace: key'
+
 export type PackedCall = MethodCall<PackedRows>
 
-/** The maximum number of cached prepared statements per connection. The least recently used statement is evicted first. */
 const statementsMax = 256
-/** The allowed sizes of a multi-row INSERT statement, in rows. Leftover rows that do not fill a statement use the next smaller size. */
+/** The numbers of rows that an INSERT may have. Leftover rows use the next smaller size. */
 const insertSizes = [32, 8, 1]
-/** The maximum number of parameters in a multi-row INSERT, so a wide table gets fewer rows per statement. SQLite's own limit is 32,766. */
+/** A wide table gets fewer rows per INSERT. SQLite's own limit is 32,766. */
 const parametersMax = 4_096
 
 const refusedStatement =
@@ -70,10 +72,7 @@ export class DatabaseMethods {
   readonly #names: IdentifierQuoter
   readonly #database: DatabaseSyncInstance
   readonly #statements = new Map<string, StatementSyncInstance>()
-  /**
-   * Caches which parameters of an app's statement are arithmetic operands. Only statements that have received an
-   * integer beyond 32 bits have an entry.
-   */
+  /** Which parameters of an app's statement are arithmetic operands. Cached once it has received an integer beyond 32 bits. */
   readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
   readonly #legacyKeys: LegacyKeys
   readonly #keys: TableKeys
@@ -100,8 +99,8 @@ export class DatabaseMethods {
     this.#withTimes = (rows) => withTimeValues(rows, queryWith(exactRows))
   }
 
-  /** Runs a database method. Returns the rows for a read, and the number of changed rows for a write. */
-  run(call: PackedCall): PackedRows | number {
+  /** Returns the rows for a read, and the number of changed rows for a write. */
+  run(call: PackedCall): Row[] | number {
     switch (call.method) {
       case 'sql':
         return this.#sql(call)
@@ -144,12 +143,11 @@ export class DatabaseMethods {
     }
   }
 
-  #sql(call: SqlCall): PackedRows {
+  #sql(call: SqlCall): Row[] {
     if (call.orm === undefined) {
       const { columns, rows } = this.#runSql(call)
-      const values: SqlValue[] = []
-      for (const row of rows) for (const value of row) values.push(value)
-      return { columns: distinctNames(columns.map(({ name }) => name)), values, isUniform: true }
+      const names = distinctNames(columns.map(({ name }) => name))
+      return rows.map((row) => rowOf(names, row))
     }
     const orm = ormOptionsFor('sqlite', call.orm, this.#name)
     try {
@@ -159,7 +157,7 @@ export class DatabaseMethods {
       // A constraint with ON CONFLICT ROLLBACK ends the whole transaction.
       if (!(this.#database.isTransaction && recoverInSavepoint(orm, error))) throw error
     }
-    return packRows([])
+    return []
   }
 
   #runSql(call: SqlCall): SqliteOrmResult {
@@ -197,7 +195,7 @@ export class DatabaseMethods {
     return this.#legacyKeys.forLookup(table, columns, { columns, values: [...new Set(values)], isUniform: true })
   }
 
-  #selectIn(table: string, column: string, keyValues: readonly SqlValue[], options: InternalSelectOptions): PackedRows {
+  #selectIn(table: string, column: string, keyValues: readonly SqlValue[], options: InternalSelectOptions): Row[] {
     const keys = this.#keysIn(table, column, keyValues)
     const { values } = keys
     const head = `select ${this.#selectList(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
@@ -207,7 +205,7 @@ export class DatabaseMethods {
       )
     const json = asJson(values, column)
     if (json === null) return this.#selectByKeys(table, keys, options)
-    // The unary plus removes the affinity of the json_each values, so that SQLite applies the affinity of the compared column to them.
+    // The unary plus removes the affinity of the json_each values, so that the column's affinity applies to them.
     return this.#withStatement(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
       rowsOf(this.#database, statement, [json]),
     )
@@ -217,34 +215,33 @@ export class DatabaseMethods {
    * Selects rows with one query per key, without duplicates. Two keys match either the same rows or disjoint rows, so
    * the first row that a key matches shows whether its rows are already in the result.
    */
-  #selectByKeys(table: string, keys: PackedRows, options: InternalSelectOptions): PackedRows {
+  #selectByKeys(table: string, keys: PackedRows, options: InternalSelectOptions): Row[] {
     const by = keys.columns.map((column) => this.#names.column(column))
-    const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as headrace_key`
+    const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as "${storedKeyColumn}"`
     const text = `select ${this.#selectList(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
     return this.#withStatement(text, (statement) => {
       const seen = new Set<unknown>()
-      const values: (SqlValue | undefined)[] = []
-      let columns: readonly string[] = []
-      let rowsLeft = options.limit ?? Number.POSITIVE_INFINITY
-      for (let start = 0; start < keys.values.length && rowsLeft > 0; start += by.length) {
+      const rows: Row[] = []
+      let columns: string[] | undefined
+      const limit = options.limit ?? Number.POSITIVE_INFINITY
+      for (let start = 0; start < keys.values.length && rows.length < limit; start += by.length) {
         const key = keys.values.slice(start, start + by.length)
-        const found = rowsOf(
+        const found = exactRows(
           this.#database,
           statement,
           keys.columns.map((column, position) => toParameter(key[position], column)),
         )
-        const keyAt = found.columns.length - 1
-        if (keyAt < 0 || seen.has(found.values[keyAt])) continue
-        seen.add(found.values[keyAt])
-        columns = found.columns
-        rowsLeft -= found.values.length / columns.length
-        for (let at = 0; at < found.values.length; at++) if (at % columns.length !== keyAt) values.push(found.values[at])
+        const [first] = found
+        if (first === undefined || seen.has(first[storedKeyColumn])) continue
+        seen.add(first[storedKeyColumn])
+        columns ??= Object.keys(first).slice(0, -1)
+        for (const row of found) rows.push(plainRow(columns, row))
       }
-      return { columns: columns.slice(0, -1), values, isUniform: true }
+      return rows
     })
   }
 
-  #selectEach({ table, selections, options }: SelectionsCall): PackedRows {
+  #selectEach({ table, selections, options }: SelectionsCall): Row[] {
     const position = selections.length === 1 ? '' : `, ? as ${positionsColumn}`
     const head = `select ${options.isCount === true ? 'count(*) as n' : this.#selectList(options)}${position} from ${this.#names.table(table)} as t`
     let notNull: readonly Row[] | undefined
@@ -271,7 +268,7 @@ export class DatabaseMethods {
           return `in (${json === null ? values.map((value) => bind(column, value)).join(', ') : `select +value from json_each(${bind(column, json)})`})`
         },
       }
-      // A large integer may be stored in two spellings (`large-numbers.ts`).
+      // A large integer may be stored in two spellings (`legacy-keys.ts`).
       const conditions = selection.conditions.map((each) =>
         each.operator === '=' && isLargeInteger(each.values[0]) ? { ...each, operator: 'in' as const } : each,
       )
@@ -279,9 +276,9 @@ export class DatabaseMethods {
       const limit = Math.min(selection.limit, Number.MAX_SAFE_INTEGER)
       // The unary plus keeps SQLite from preparing the statement again for each limit.
       const rest = options.isCount === true ? '' : `${orderClauseOf(selection, dialect)} limit +${bind('limit', limit)}`
-      return this.#withStatement(`${head} where ${where}${rest}`, (statement) => exactRows(this.#database, statement, parameters))
+      return this.#withStatement(`${head} where ${where}${rest}`, (statement) => rowsOf(this.#database, statement, parameters))
     })
-    return packRows(lists.flat())
+    return lists.flat()
   }
 
   /** A read by equal values alone is not checked. Like a read by key, it finds the dates that a program has stored itself. */
@@ -310,7 +307,7 @@ export class DatabaseMethods {
     return columns === undefined ? '*' : this.#names.columns(columns)
   }
 
-  #insertMany(table: string, rows: PackedRows, { onConflict, returning }: InternalInsertOptions): PackedRows | number {
+  #insertMany(table: string, rows: PackedRows, { onConflict, returning }: InternalInsertOptions): Row[] | number {
     const head = `insert into ${this.#names.table(table)} (${this.#names.columns(rows.columns)}) values `
     const tail = onConflict === 'ignore' ? ' on conflict do nothing' : ''
     return returning === undefined
@@ -318,6 +315,7 @@ export class DatabaseMethods {
       : this.#insertReturning(table, head, rows, tail, returning, onConflict ?? 'fail')
   }
 
+  /** One statement for many rows would save less than 1 µs per row, and would need its own rules for duplicate keys. */
   #changeMany(table: string, key: readonly string[], rows: PackedRows, assignment: (column: string) => string): number {
     const others = nonKeyColumns(key, rows.columns, this.#name)
     if (others.length === 0) return 0
@@ -325,11 +323,8 @@ export class DatabaseMethods {
     return this.#runForEachRow(text, [...others, ...key], this.#legacyKeys.forLookup(table, key, rows))
   }
 
-  /**
-   * Upserts the rows in the given order. A row that conflicts with an earlier row of the same statement sees what the
-   * earlier row has written.
-   */
-  #upsertMany(table: string, key: readonly string[], given: PackedRows, options: InternalUpsertOptions): PackedRows | number {
+  /** A row that conflicts with an earlier row of the same statement sees what the earlier row has written. */
+  #upsertMany(table: string, key: readonly string[], given: PackedRows, options: InternalUpsertOptions): Row[] | number {
     const { add = [], returning } = options
     const keys = this.#keys.get(table)
     const rows = withoutGenerated(keys, given, key, add)
@@ -413,7 +408,7 @@ export class DatabaseMethods {
     returning: readonly string[],
     onConflict: 'fail' | 'ignore' | 'update',
     update: RowStatement | null = null,
-  ): PackedRows {
+  ): Row[] {
     const { columns, values, isUniform } = rows
     const { identity, hasTriggers } = this.#keys.get(table)
     const wanted = [...new Set(returning)]
@@ -434,8 +429,7 @@ export class DatabaseMethods {
       positions.push(position)
       written.set(same, { row, places: positions })
     }
-    // RETURNING does not see what AFTER triggers write, so read the rows again. In SQLite, only an AFTER trigger can set a column
-    // of the written row.
+    // RETURNING does not see what AFTER triggers write, and only those can set a column of the written row. So read again.
     if (hasTriggers && identity.length > 0) {
       const rereadSql = `select ${selected} from ${this.#names.table(table)} where ${identity.map((column) => `${column} = ?`).join(' and ')}`
       for (const each of written.values()) {
@@ -443,11 +437,11 @@ export class DatabaseMethods {
         each.row = this.#withStatement(rereadSql, (statement) => singleRow(statement, key)) ?? each.row
       }
     }
-    const returnedValues = [...written.values()].flatMap(({ row, places: positions }) => [...row.slice(0, wanted.length), positions.join()])
-    return { columns: [...wanted, positionsColumn], values: returnedValues, isUniform }
+    const returned = [...wanted, positionsColumn]
+    return [...written.values()].map(({ row, places }) => rowOf(returned, [...row.slice(0, wanted.length), places.join()]))
   }
 
-  /** If a check refuses a chunk, `retry` gets the range of the chunk's values, and returns the number of rows that it has changed. */
+  /** If a check refuses a chunk, `retry` gets the range of its values, and returns the number of changed rows. */
   #insertInChunks(head: string, rows: PackedRows, tail: string, retry?: (from: number, to: number) => number): number {
     const { columns, values } = rows
     const one = `(${columns.map(() => '?').join(', ')})`
@@ -551,7 +545,7 @@ function withoutGenerated({ generated }: TableKeyInfo, rows: PackedRows, key: re
 
 const limitOf = ({ limit }: InternalSelectOptions): string => (limit === undefined ? '' : ` limit ${Math.trunc(limit)}`)
 
-/** Returns true if the text contains at most one statement. SQLite would run only the first statement, and silently ignore the rest. */
+/** SQLite would run only the first of several statements, and silently ignore the rest. */
 function isOneStatement(text: string): boolean {
   if (!text.includes(';')) return true
   for (const match of text.matchAll(semicolons)) {
@@ -560,10 +554,7 @@ function isOneStatement(text: string): boolean {
   return true
 }
 
-/**
- * Converts a value to a parameter for the driver. Throws for a value that the driver would silently change: the driver
- * truncates a string at a zero character, and binds NaN as null.
- */
+/** Throws for a value that the driver would silently change: it cuts a string at a zero character, and binds NaN as null. */
 function toParameter(value: SqlValue | undefined, column: string): BindValue {
   switch (typeof value) {
     case 'string':
@@ -590,10 +581,7 @@ function toParameter(value: SqlValue | undefined, column: string): BindValue {
   }
 }
 
-/**
- * Returns the values as a JSON array, or null if JSON cannot represent them exactly. That is the case for bytes, and
- * for doubles, whose digits would be rounded.
- */
+/** Returns null if JSON cannot represent the values exactly, as with bytes, and doubles, whose digits would be rounded. */
 function asJson(values: PackedRows['values'], column: string): string | null {
   const plain: BindValue[] = []
   for (const each of values) {
@@ -606,10 +594,7 @@ function asJson(values: PackedRows['values'], column: string): string | null {
   return JSON.stringify(plain)
 }
 
-/**
- * Runs a statement that returns at most one row, and returns that row's values or null. Uses the driver's `get`,
- * because its errors have a result code and the errors of `all` do not.
- */
+/** Uses the driver's `get`, because its errors have a result code and the errors of `all` do not. */
 function singleRow(statement: StatementSyncInstance, parameters: readonly BindValue[]): SqlValue[] | null {
   statement.setReadBigInts(true)
   try {
@@ -620,5 +605,16 @@ function singleRow(statement: StatementSyncInstance, parameters: readonly BindVa
   }
 }
 
-const rowsOf = (database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): PackedRows =>
-  packRows(exactRows(database, statement, parameters))
+function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
+  const rows = exactRows(database, statement, parameters)
+  const columns = Object.keys(rows[0] ?? {})
+  return rows.map((row) => plainRow(columns, row))
+}
+
+/** The driver's rows have no prototype. */
+function plainRow(columns: readonly string[], source: Row): Row {
+  if (columns.includes('__proto__')) return Object.fromEntries(columns.map((column) => [column, source[column] as SqlValue]))
+  const row: Record<string, SqlValue> = {}
+  for (const column of columns) row[column] = source[column] as SqlValue
+  return row
+}

@@ -4,24 +4,16 @@
  * releases must keep working:
  *
  * - An arithmetic operand in the app's own SQL is still bound as a double, so that `used / ${5e9}` keeps its fraction.
- * - Earlier releases stored such a number in a text column as '4915112345678.0', called the legacy spelling here. The
- *   database methods match such a row to the number, and emit a warning.
+ * - A key that was stored in a text column as '4915112345678.0' still matches the number (`legacy-keys.ts`).
  */
-import type { Row, SqlValue } from '../../contract.ts'
-import { escapeForDisplay } from '../../../std/text/escape.ts'
-import type { IdentifierQuoter } from '../../sql/validate-sql-input.ts'
-import type { PackedRows } from './flattened-row-values.ts'
-import { asciiLowerCase } from '../../../std/text/sql-names.ts'
+import type { SqlValue } from '../../contract.ts'
 
 export const isLargeInteger = (value: SqlValue | undefined): value is number =>
   typeof value === 'number' && value !== (value | 0) && Number.isSafeInteger(value)
 
 export const quotedOrComment = /('[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\])|--[^\n]*|\/\*[\s\S]*?\*\//g
 
-/**
- * Takes the SQL text around a statement's parameters. Returns, for each parameter, whether it is next to one of the
- * operators + - * or /. Parentheses that enclose only the parameter are ignored.
- */
+/** Returns, for each parameter, whether it is next to + - * or /. Parentheses that enclose only the parameter are ignored. */
 export function findArithmeticOperands(parts: readonly string[]): boolean[] {
   const bare = parts.map((part) => part.replace(quotedOrComment, (_, quoted) => (quoted === undefined ? '' : '_')).replace(/\s/g, ''))
   return bare.slice(1).map((after, index) => {
@@ -30,153 +22,4 @@ export function findArithmeticOperands(parts: readonly string[]): boolean[] {
     while (before.at(-1 - depth) === '(' && after[depth] === ')') depth += 1
     return /[-+*/]/.test(`${before.at(-1 - depth) ?? ''}${after[depth] ?? ''}`)
   })
-}
-
-type Values = readonly (SqlValue | undefined)[]
-
-/** The text columns of a table, and the unique keys that include them. Column names are in lower case. */
-interface TextKeyInfo {
-  /** The columns with TEXT affinity, in which SQLite converts a number to text. */
-  readonly textColumns: ReadonlySet<string>
-  /** The unique keys that include at least one text column. */
-  readonly keys: readonly (readonly string[])[]
-}
-
-const columnsQuery = 'select lower(name) as name, type from pragma_table_xinfo(?)'
-const keysQuery = `select json_group_array(lower(part.name)) as names
-from pragma_index_list(?) as list, pragma_index_info(list.name) as part where list."unique" group by list.name`
-/** Matches the declared column types that have TEXT affinity. See https://www.sqlite.org/datatype3.html#determination_of_column_affinity */
-const textAffinity = /^(?!.*int).*(?:char|clob|text)/is
-
-/** The maximum number of cached tables. An app normally has fewer tables than this. */
-const tablesMax = 1_000
-
-/** The warnings that this thread has already emitted, so that each column is reported only once. */
-const warned = new Set<string>()
-
-/**
- * Rewrites large integer keys in the rows of a call to their legacy spelling (such as '4915112345678.0') if an earlier
- * release stored them that way.
- */
-export class LegacyKeys {
-  readonly #name: string
-  readonly #names: IdentifierQuoter
-  readonly #query: (text: string, values: Values) => Row[]
-  readonly #tables = new Map<string, TextKeyInfo>()
-
-  constructor(name: string, names: IdentifierQuoter, query: (text: string, values: Values) => Row[]) {
-    this.#name = name
-    this.#names = names
-    this.#query = query
-  }
-
-  /**
-   * Rewrites the key values for a database method that finds rows by `keyColumns`. Earlier releases stored a large
-   * integer in a text column with a trailing '.0'. The rewritten keys find rows in both the old and the current form.
-   * If the columns form a unique key, only one form is used, preferably the current one.
-   */
-  forLookup(table: string, keyColumns: readonly string[], rows: PackedRows): PackedRows {
-    const info = this.#tableFor(table, rows)
-    if (info === null) return rows
-    const key = keyColumns.map(asciiLowerCase)
-    const isUnique = info.keys.some((each) => each.every((column) => key.includes(column)))
-    return this.#applyLegacySpelling(table, info, key, rows, isUnique)
-  }
-
-  /**
-   * Rewrites the key values of rows that a database method may insert, to match the form in which they are already
-   * stored. Earlier releases stored a large integer in a text column with a trailing '.0', and a new row with the same
-   * integer must still conflict with the stored row on every unique key.
-   */
-  forInsert(table: string, rows: PackedRows): PackedRows {
-    const info = this.#tableFor(table, rows)
-    return info === null ? rows : info.keys.reduce((spelled, key) => this.#applyLegacySpelling(table, info, key, spelled, true), rows)
-  }
-
-  /**
-   * Returns the table's text columns, and the unique keys that include them. These are needed to find large integers
-   * that earlier releases stored in a text column with a trailing '.0'. Returns null if the given rows cannot match
-   * such a stored value.
-   */
-  #tableFor(table: string, rows: PackedRows): TextKeyInfo | null {
-    if (!rows.isUniform || !rows.values.some(isLargeInteger)) return null
-    const info = this.#tables.get(table) ?? this.#read(table)
-    return info.textColumns.size === 0 ? null : info
-  }
-
-  #read(table: string): TextKeyInfo {
-    const columns = this.#query(columnsQuery, [table])
-    const textColumns = new Set(columns.filter(({ type }) => textAffinity.test(String(type))).map(({ name }) => String(name)))
-    const keys = this.#query(keysQuery, [table]).map(({ names }) => JSON.parse(String(names)) as string[])
-    const info = { textColumns, keys: keys.filter((key) => key.some((column) => textColumns.has(column))) }
-    if (this.#tables.size >= tablesMax) this.#tables.clear()
-    if (columns.length > 0) this.#tables.set(table, info)
-    return info
-  }
-
-  #applyLegacySpelling(
-    table: string,
-    { textColumns }: TextKeyInfo,
-    key: readonly string[],
-    rows: PackedRows,
-    isUnique: boolean,
-  ): PackedRows {
-    if (!key.some((column) => textColumns.has(column))) return rows
-    const columns = rows.columns.map(asciiLowerCase)
-    const width = columns.length
-    const spellings = columns.map((column, index) => {
-      if (!textColumns.has(column) || !key.includes(column)) return null
-      const numbers = rows.values.filter((value, at) => at % width === index && isLargeInteger(value))
-      // Earlier releases stored large numbers in text columns in a different format. Search the table here for that format, but
-      // only for a single-column key. A column of a composite key may not be the first column of any index, so searching it would
-      // scan the whole table.
-      return this.#legacySpellings(numbers, key.length === 1 ? { table, column } : null)
-    })
-    if (spellings.every((each) => each === null)) return rows
-    // Compare only the key columns that the rows provide. An omitted key column gets its default value.
-    const providedColumns = key.filter((column) => columns.includes(column))
-    const text = `select 1 from ${this.#names.table(table)} where ${providedColumns.map((column) => `${this.#names.column(column)} = ?`).join(' and ')} limit 1`
-    const exists = (row: Values): boolean =>
-      this.#query(
-        text,
-        providedColumns.map((column) => row[columns.indexOf(column)]),
-      ).length > 0
-    const values: (SqlValue | undefined)[] = []
-    for (let start = 0; start < rows.values.length; start += width) {
-      const row = rows.values.slice(start, start + width)
-      const old = row.map((value, index) => spellings[index]?.get(value) ?? value)
-      const respelled = columns.filter((_, index) => !Object.is(old[index], row[index]))
-      if (respelled.length === 0 || !exists(old)) {
-        values.push(...row)
-        continue
-      }
-      for (const column of respelled) this.#warn(table, column)
-      if (exists(row)) values.push(...row, ...(isUnique ? [] : old))
-      else values.push(...old)
-    }
-    return { ...rows, values }
-  }
-
-  /**
-   * Maps each number to its legacy spelling: the text that earlier releases stored for it, such as '4915112345678.0'.
-   * If `scope` is set, includes only the spellings that exist in that column. Returns null if the map would be empty.
-   */
-  #legacySpellings(numbers: Values, scope: { table: string; column: string } | null): ReadonlyMap<unknown, SqlValue | undefined> | null {
-    if (numbers.length === 0) return null
-    let text =
-      'with headrace_given as (select value, cast(value + 0.0 as text) as old from json_each(?)) select value, old from headrace_given'
-    if (scope !== null) {
-      const name = this.#names.column(scope.column)
-      text += ` where old in (select ${name} from ${this.#names.table(scope.table)} where ${name} in (select old from headrace_given))`
-    }
-    const found = this.#query(text, [JSON.stringify(numbers)])
-    return found.length === 0 ? null : new Map(found.map(({ value, old }) => [value, old]))
-  }
-
-  #warn(table: string, column: string): void {
-    const message = `SQLite '${this.#name}' has whole numbers that an earlier Headrace stored with '.0' in the text column ${table}.${column}. The database methods find these rows, but your own sql does not. Correct them with the statement in docs/operate/upgrading.md, "large numbers in SQLite text columns".`
-    if (warned.has(message)) return
-    warned.add(message)
-    process.emitWarning(escapeForDisplay(message), { code: 'HEADRACE_OLD_KEYS' })
-  }
 }

@@ -1,18 +1,18 @@
 /** Stores the events that commands have emitted, in commit order, until their queue has accepted them. */
-import type { DeadItem } from '../../../queue/outbox/feed-contract.ts'
+import type { DeadItem } from '../../../components/queue/outbox/feed-contract.ts'
 import type { QueuedEvent, SetAsideEvent, StoredEvent } from '../../contract.ts'
 import { type DeadEvent, deadItemOf, topicPrefixOf, isDeadEventSql, toStoredEvent } from '../../dead-events.ts'
 import { withChecksum, parseChecked } from './checksum.ts'
-import type { AppFile } from '../file.ts'
+import type { AppFile } from '../app-file.ts'
 
 const isDead = isDeadEventSql('event')
 
 export class Events {
   readonly #file: AppFile
-  /** `size` counts the events that wait to be published, and `deadSize` counts the events that were set aside as dead events. */
+  /** `size` counts the events that wait to be published, and `deadSize` the dead events. */
   size: number
   deadSize: number
-  /** The highest event number assigned so far. It is tracked here because SQLite would reuse the number after that event is deleted. */
+  /** The highest event number so far. SQLite would reuse the number after that event is deleted. */
   #last: number
 
   constructor(file: AppFile) {

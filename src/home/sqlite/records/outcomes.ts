@@ -2,16 +2,18 @@
  * Stores the outcomes of commands, and with them the ids of the commands that have finished.
  *
  * Outcomes are only appended, with up to 32 outcomes of one batch per row. They are found through stored pages that map
- * the hashes of ids to rows (command-id-index-pages.ts). Every row has a checksum, and a row that a page refers to must exist. So an
+ * the hashes of ids to rows (id-pages.ts). Every row has a checksum, and a row that a page refers to must exist. So an
  * id cannot be lost silently, which would let its command be applied twice.
  *
  * Outcomes expire by the total time that home has been open. They are deleted a few rows at a time, oldest first.
+ *
+ * A row is JSON, like every other record. A format of its own would save less than 1 µs per outcome.
  */
 import type { StoredOutcome } from '../../contract.ts'
 import { createFingerprinter } from '../../fingerprint-index.ts'
 import { corruptFileError, withChecksum, parseChecked } from './checksum.ts'
-import type { AppFile } from '../file.ts'
-import { IdPages } from './command-id-index-pages.ts'
+import type { AppFile } from '../app-file.ts'
+import { IdPages } from './id-pages.ts'
 
 const outcomesPerRow = 32
 /**
@@ -45,7 +47,6 @@ export class Outcomes {
   readonly pages: IdPages
   readonly #file: AppFile
   readonly #fingerprintOf: (id: string) => number
-  /** The number of the next row to be written to the table of outcomes. */
   #next: number
   #batchBytes = 0
 
@@ -92,7 +93,7 @@ export class Outcomes {
     })
   }
 
-  /** Returns the stored outcomes of these ids. Ids without an outcome are omitted. Throws 'data-corrupt'. */
+  /** Ids without an outcome are omitted. Throws 'data-corrupt'. */
   find(ids: readonly string[]): Map<string, StoredOutcome> {
     const found = new Map<string, StoredOutcome>()
     const rows = this.#rowsOf(ids)
@@ -107,8 +108,7 @@ export class Outcomes {
   delete(ids: readonly string[]): void {
     const deleted = new Set(ids)
     for (const n of this.#rowsOf(ids)) {
-      // One table row stores several outcomes. Leave the deleted outcome's id in its row, so that the row's number of entries
-      // still matches the index of command ids (command-id-index-pages.ts).
+      // Leave the deleted outcome's id in its row, so that the row's number of entries still matches its page.
       const after = this.#read(n).map((values): Values => (deleted.has(values[0]) ? [values[0]] : values))
       this.#file.statement('update headrace_outcome set outcomes = ?, crc = ? where n = ?').run(...withChecksum(after, n), n)
     }
@@ -116,7 +116,7 @@ export class Outcomes {
 
   /**
    * Deletes some outcome rows from the start of the given range, and returns the number of outcomes that were removed.
-   * The range must be the rows of the oldest page in the on-disk index of command ids.
+   * The range must be the rows of the oldest page.
    *
    * A failed outcome is kept, by appending it again, if `stays` returns true for its command's position. If `stays` is
    * null, no outcome is retained, and the rows are not read.

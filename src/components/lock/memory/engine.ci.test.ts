@@ -1,0 +1,11 @@
+import { describe, it } from 'vitest'
+import { lockConformance } from '../../../deprecated/testing/lock-conformance.ts'
+import { memoryLocks } from './engine.ts'
+import { MemoryLockStore } from './store.ts'
+
+const store = new MemoryLockStore()
+
+lockConformance({ describe, it }, 'memory', {
+  open: async (options) => memoryLocks({ store, ...options }),
+  crash: (engine) => engine.close(),
+})
