@@ -20,7 +20,7 @@ const engines = [
  * Types that are not checked: the members of public types that only Headrace reads, and the union that underlies the
  * deprecated `OutcomeState`.
  */
-const internal = ['ColumnMapping', 'Definition', 'Link', 'LocalState', 'Settings', 'OutcomeState']
+const internal = ['ColumnMapping', 'ConnectionBudget', 'Definition', 'Link', 'LocalState', 'Settings', 'OutcomeState']
 /** Types of objects that Headrace creates. Users only pass these objects back, and never construct them. */
 const handles = [
   ...['App', 'Command', 'Query', 'Table', 'Accepted', 'Database', 'Gateway', 'ServedApp', 'RunningServer', 'Branch'],
