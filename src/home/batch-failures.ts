@@ -34,20 +34,15 @@ export class BatchFailures {
   /** Wraps a database for use by handlers. The wrapper records every failed call, even if the handler ignores the error. */
   watch(database: Database, server: Pick<Participant, 'reader' | 'engine'>): Database {
     this.#servers.add(server)
-    return databaseFrom(
-      (method) =>
-        (...args) =>
-          this.track(
-            methodsOf(database)
-              [method](...args)
-              .catch((error: unknown) => {
-                const translated = lockWaitAsRowLocked(error)
-                recordFailedCall(translated, method, args)
-                return attributeTimeout(server, translated)
-              }),
-            server.engine !== 'mysql',
-          ),
-    )
+    const methods = methodsOf(database)
+    return databaseFrom((method) => (...args) => {
+      const statement = methods[method](...args).catch((error: unknown) => {
+        const translated = lockWaitAsRowLocked(error)
+        recordFailedCall(translated, method, args)
+        return attributeTimeout(server, translated)
+      })
+      return this.track(statement, server.engine !== 'mysql')
+    })
   }
 
   /** Tracks a statement of Headrace itself, such as a savepoint. A timeout becomes 'engine-unavailable' and blames no command. */
