@@ -3,7 +3,7 @@
  * separate database round trips.
  */
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { App } from '../../src/entries/index.ts'
+import { type App, giveUp } from '../../src/entries/index.ts'
 import { CostAccounting } from '../../src/owner/batch/cost-accounting.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
 import { createTestApp } from '../../src/tools/testing/test-app.ts'
@@ -14,15 +14,26 @@ type Call = readonly [command: string, input: object, user?: string]
 
 const users = Array.from({ length: 12 }, (_, n) => `user${n}`)
 
+/**
+ * Returns an item that the current round does not use yet. A command that reads a row which its own batch has inserted, and
+ * then uses a row that it has not locked, must wait for that insert. So these workloads create such rows in an earlier round.
+ */
+const later = (item: string): string => `item${numberOf(item) + 2}`
+const numberOf = (item: string): number => Number(item.slice(4))
+
 /** For each app, a function that generates one call of each command with random input. `item` is the SKU, post, chat room, match, event or lot. */
 const workloads: Record<string, (random: Random, item: string, user: string) => readonly Call[]> = {
   'examples/flash-sale': (random, sku, buyer) => [
-    ['stock.put', { sku, price: random.between(1, 9), remaining: random.int(6) }],
-    ['wallet.put', { buyer, balance: random.int(40) }],
-    ['order.buy', { sku, buyer, quantity: random.between(1, 5) }],
+    // From item2 on, an earlier round has created the SKU, so puts and orders of one batch share its row.
+    [
+      'stock.put',
+      { sku: random.pick([later(sku), numberOf(sku) < 2 ? later(sku) : sku]), price: random.between(1, 9), remaining: random.int(6) },
+    ],
+    ['wallet.put', { buyer: `${buyer}-${later(sku)}`, balance: random.int(40) }],
+    ['order.buy', { sku, buyer: `${buyer}-${sku}`, quantity: random.between(1, 5) }],
   ],
   'examples/social': (_random, post, user) => [
-    ['post.like', { post, user }],
+    ['post.like', { post: later(post), user }],
     ['post.unlike', { post, user }],
     ['post.comment', { post, user, text: 'nice' }],
   ],
@@ -47,13 +58,12 @@ const workloads: Record<string, (random: Random, item: string, user: string) => 
     ...(user === 'user9' && random.int(4) === 0 ? [['event.cancel', { event }, 'organizer'] as const] : []),
   ],
   'examples/auction': (random, item, user) => {
-    // A bid falls back if its own batch has inserted the lot or the user, so the lots are created two rounds ahead.
-    const [number, id] = [Number(item.slice(4)), uuidOf(users.indexOf(user))]
+    const id = uuidOf(users.indexOf(user))
     const offer = { title: item, details: { condition: 'new', tags: [] }, price: '1.00', seconds: random.pick([410, 810]) }
     return [
       ['user.register', { name: user }, id],
-      ['lot.create', { ...offer, lotId: uuidOf(number + 2) }, id],
-      ['lot.bid', { lotId: uuidOf(number), maximum: `${random.int(100)}.50` }, id],
+      ['lot.create', { ...offer, lotId: uuidOf(numberOf(later(item))) }, id],
+      ['lot.bid', { lotId: uuidOf(numberOf(item)), maximum: `${random.int(100)}.50` }, id],
     ]
   },
   'templates/sqlite': (random, sku, buyer) => [
@@ -79,11 +89,16 @@ it.each(Object.entries(workloads))('every command of %s is batched', async (fold
   const { commands } = app.definition
   for (const command of commands.values())
     if (command.perform !== undefined)
-      app.replacePerform(command as never, ({ id, input }) => ({ charge: (input as { card?: string }).card === 'declined' ? null : id }))
+      app.replacePerform(command as never, ({ id, input }) => {
+        const { card, isWinner } = input as { card?: string; isWinner?: boolean }
+        // The auction then reverses the charge, and charges the second bidder.
+        if (isWinner) throw giveUp('The payment service has refused the request.')
+        return { charge: card === 'declined' ? null : id }
+      })
 
   const random = createRandom(1)
   for (let round = 0; round < 10; round++) {
-    // Each round has a new item, so that rows are created and used within one batch.
+    // Each round has a new item, so that most workloads create and use rows within one batch.
     const calls = Array.from({ length: 150 }, () => random.pick(workload(random, `item${round + random.int(2)}`, random.pick(users))))
     await Promise.all(
       calls.map(([name, input, id]) =>
