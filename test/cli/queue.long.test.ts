@@ -1,5 +1,6 @@
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
 import amqp from 'amqplib'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { QueueEngine } from '../../src/components/queue/contract.ts'
@@ -106,12 +107,15 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
       withQueue(open, async (queue) => {
         await queue.declare('orders', { partitions: 4, groups: ['billing', 'mail'] })
         const ids = Array.from({ length: 20 }, (_, index) => `order-${index}`)
-        for (const [index, id] of ids.entries())
+        for (const [index, id] of ids.entries()) {
           await queue.producer.publish(
             'orders',
             { index, note: 'a\u001b[31mb' },
             { id, key: index % 2 === 0 ? 'even' : `odd-${index}`, track: id === 'order-8' },
           )
+          // `peek` merges the partitions by milliseconds, so the first message needs a millisecond of its own.
+          if (index === 0) await setTimeout(2)
+        }
         const failingIds = ['order-4', 'order-8', 'order-12']
         await consume(queue, 'mail', 20, (id) => failingIds.includes(id))
         const groups = ['--group', 'billing', '--group', 'mail']
@@ -241,7 +245,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
 
         const stop = new AbortController()
         const publishing = (async () => {
-          for (let id = 1; !stop.signal.aborted; id++) await Promise.all([publish(id), new Promise((resolve) => setTimeout(resolve, 5))])
+          for (let id = 1; !stop.signal.aborted; id++) await Promise.all([publish(id), setTimeout(5)])
         })()
         // A busy machine may publish or handle nothing during one interval, so measure until both have happened.
         let rows: Record<string, number>[] = []
@@ -449,7 +453,7 @@ describe.skipIf(missing !== null)(`headrace queue${missing === null ? '' : ` (${
   it.each([
     [['ls'], 'The location of the queues was not specified.'],
     [['ls', '--url', `redis://:geh3im@${refusingAddress}/0`], "'redis:' is not supported for queues"],
-    [['ls', '--url', 'postgres://user:geh3im@'], 'not valid'],
+    [['ls', '--url', 'postgres://user:geh3im@'], 'has no host'],
     [['peek', '--url', 'x.sqlite'], 'missing required argument'],
     [['peek', 'orders', '--url', 'x.sqlite', '--after', '1'], '--after specifies a dead letter, so it needs --dead'],
     [['redrive', 'orders', '--url', 'x.sqlite'], 'No dead letters were specified.'],
