@@ -57,10 +57,11 @@ describe.skipIf(missing !== null)(`a deferred check of the epochs${skipSuffix(mi
     const { batch } = await startSteps({ items: table<Row>(handle, 'item').key('id') }, { statementTimeoutMs: 500 })
     await runExternal('lock tables headrace_epoch read')
     const results = batch(() => accept('done'))
-    const waiting = "select query_id from information_schema.processlist where db = database() and state like 'Waiting for table%'"
+    // Each attempt has its own connection, because a statement that times out closes it.
+    const waiting = "select id as id from information_schema.processlist where db = database() and state like 'Waiting for table%'"
     const attempts = new Set<unknown>()
     const countAttempts = async () => {
-      for (const row of await runExternal(waiting)) attempts.add(row['query_id'])
+      for (const row of await runExternal(waiting)) attempts.add(row['id'])
       return attempts.size
     }
     await expect.poll(countAttempts).toBeGreaterThan(1)

@@ -171,7 +171,7 @@ export function selectionConformance(engine: Engine): void {
       const waiting =
         engine === 'postgres'
           ? 'select 1 from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))'
-          : "select 1 from information_schema.processlist where db = database() and info like 'select t.*%' and time_ms > 20"
+          : "select 1 from information_schema.processlist where db = database() and info like 'select t.*%'"
       const changes = [
         ['update bid set amount = 99 where id = 2', 'select 1'],
         ['update bid set amount = 99 where id = 2', 'update bid set amount = 5 where id = 3'],
@@ -186,6 +186,8 @@ export function selectionConformance(engine: Engine): void {
           (error: { code: string }) => error.code,
         )
         await expect.poll(() => rowsOf(waiting), { timeout: 10_000 }).toHaveLength(1)
+        // The process list of MySQL shows that the statement has started, but not that it waits for a row.
+        await new Promise((resolve) => setTimeout(resolve, 20))
         for (const sql of [meanwhile, 'commit']) await runExternal(sql)
         const current = (await rowsOf('select id from bid order by amount limit 2')).flat()
         expect(await read).toEqual(engine === 'postgres' ? 'row-locked' : current)
