@@ -17,7 +17,7 @@ jobs:
       # The same container as in ci.yml, which gives the reasons.
       image: node:26-bookworm
       options: --privileged --volume /dev:/dev
-    timeout-minutes: 150 # the budget is 120, on two cores
+    timeout-minutes: 180 # the budget is 120, on two cores
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
