@@ -2,18 +2,16 @@
  * Lists the releases. Each release has a folder in this directory, with the files that its build generated. The tests
  * need only those files, and never the release's commit.
  */
-import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-
-const commits = { '0.1.0': '81a1c7f', '0.2.0': '65c8e7d', '0.3.0': 'a02cf73', '0.4.0': '71417d0' } as const
+export const commits = { '0.1.0': '81a1c7f', '0.2.0': '65c8e7d', '0.3.0': 'a02cf73', '0.4.0': '71417d0', '0.5.0': '4245f47' } as const
 
 export type Release = keyof typeof commits
 export const releases = Object.keys(commits) as readonly Release[]
 
 /** Returns the release `first` and all later releases. */
 export const releasesSince = (first: Release): readonly Release[] => releases.slice(releases.indexOf(first))
+
+/** The releases whose programs must keep working. Of the earlier releases, only the data must. */
+export const releasesWithPrograms = releasesSince('0.5.0')
 
 /** The schema in which a release creates Headrace's tables in PostgreSQL. */
 export const schemaOf = (release: Release): string => (releasesSince('0.3.0').includes(release) ? 'headrace' : 'public')
@@ -27,18 +25,3 @@ export const epochTableOf = (release: Release): string =>
  * transaction ids begin with this name.
  */
 export const deploymentOf = (release: Release): string => `r${commits[release]}`
-
-/**
- * Extracts, installs and builds a release's commit in a temporary folder, and returns that folder. A program inside the
- * folder imports that build as `headrace`. Used by the scripts that generate a release's test data.
- */
-export function checkoutOf(release: Release): string {
-  const folder = join(tmpdir(), `headrace-release-${release}`)
-  if (existsSync(join(folder, 'dist/index.js'))) return folder
-  rmSync(folder, { recursive: true, force: true })
-  mkdirSync(folder, { recursive: true })
-  const archive = execFileSync('git', ['archive', commits[release]], { cwd: join(import.meta.dirname, '../..'), maxBuffer: 2 ** 30 })
-  execFileSync('tar', ['x', '-C', folder], { input: archive })
-  execFileSync(process.execPath, ['scripts/setup.mjs'], { cwd: folder, stdio: 'inherit' })
-  return folder
-}

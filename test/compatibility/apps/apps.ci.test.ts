@@ -15,10 +15,10 @@ import { newFolder, rowsIn, tamper } from '../../support/home/sqlite/homes.ts'
 import { homesIn } from '../../../src/home/sqlite/read-only-home.ts'
 import { serverMissing } from '../../../src/tools/dev-servers/binaries.ts'
 import { headrace, onlyDocument, post, startNode } from '../../cli/headrace.ts'
-import { nightly } from '../../support/tiers.ts'
+import { isNightly, nightly } from '../../support/tiers.ts'
 import { everyPair } from '../../support/every-pair.ts'
 import { runSql } from '../dumps.ts'
-import { releases } from '../releases.ts'
+import { type Release, releases } from '../releases.ts'
 import { isServer, type Layout, layouts } from './layouts.ts'
 import { inputs } from './orders.ts'
 import { shop } from './shop.ts'
@@ -30,13 +30,16 @@ const all = Object.keys(layouts) as Layout[]
 const placesOf = (layout: Layout): string[] => Object.values(layouts[layout])
 
 describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${missing})`}`, () => {
-  const stores = releases.flatMap((release) => all.map((layout) => [release, layout] as const))
+  const isInMiddle = (release: Release): boolean => release !== releases[0] && release !== releases.at(-1)
+  /** Of a release in the middle, CI opens one layout with home in SQLite, and one with home in PostgreSQL. */
+  const layoutsOf = (release: Release): readonly Layout[] => (isInMiddle(release) && !isNightly ? ['files', 'postgres'] : all)
+  const stores = releases.flatMap((release) => layoutsOf(release).map((layout) => [release, layout] as const))
   /**
    * Starting a node is slow, so only some cases start a node: every layout of 0.1.0, and for later releases one layout
-   * with home in SQLite and one with home in PostgreSQL.
+   * with home in SQLite and one with home in PostgreSQL. CI starts no node for a release in the middle.
    */
   const startsNode = ([release, layout]: (typeof stores)[number]): boolean =>
-    release === '0.1.0' || layout === 'file' || layout === 'postgres'
+    release === '0.1.0' || ((isNightly || !isInMiddle(release)) && (layout === 'file' || layout === 'postgres'))
 
   test.for(stores.filter((each) => !startsNode(each)))('of %s, in the layout %s, is opened by the app', async ([release, layout]) => {
     await expectDataIntact(await loadStoredApp(release, layout), layout === 'files' ? { HOME_DATABASE: 'orders' } : {})

@@ -6,14 +6,14 @@
  *
  * Run this script once per release. Never regenerate the files of a release.
  */
-import { spawnSync } from 'node:child_process'
-import { copyFileSync, cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { type Server, startMariadb, startPostgres } from '../../support/dev-servers/servers.ts'
+import { checkoutOf, runIn } from '../checkout.ts'
 import { dumpOf, runSql } from '../dumps.ts'
-import { checkoutOf, epochTableOf, type Release, releases } from '../releases.ts'
+import { epochTableOf, type Release, releases, releasesSince } from '../releases.ts'
 import { environmentOf, type Layout, layouts, type ServerPlace } from './layouts.ts'
 import { waiting } from './orders.ts'
 
@@ -21,13 +21,6 @@ const release = releases.find((each) => each === process.argv[2]) as Release
 if (release === undefined) throw new Error(`Name a release: ${releases.join(', ')}.`)
 const isFirst = release === releases[0]
 const checkout = checkoutOf(release)
-const programs = join(checkout, 'store-apps')
-cpSync(import.meta.dirname, programs, { recursive: true })
-
-function run(args: readonly string[], environment: object, ends: 'killed' | 'well'): void {
-  const { status, signal } = spawnSync(process.execPath, args, { cwd: checkout, env: { ...process.env, ...environment }, stdio: 'inherit' })
-  if (ends === 'killed' ? signal !== 'SIGKILL' : status !== 0) throw new Error(`${args.join(' ')} ended with ${signal ?? status}.`)
-}
 
 /** Runs SQL that keeps a SQLite file small, such as setting a small page size or truncating the WAL. */
 function shrink(dataDir: string, name: string, sql: string): void {
@@ -69,23 +62,23 @@ async function make(layout: Layout, dataDir: string, servers: Map<ServerPlace, S
     (name) => `${name}.sqlite`,
   )
   for (const name of files) shrink(dataDir, name, 'pragma page_size = 512; create table small (one integer); drop table small')
-  if (servers.size > 0) run(['dist/cli/main.js', 'migrate', join(programs, 'app.ts')], environment, 'well')
-  const story = ['--import', 'jiti/register', join(programs, 'story.ts')]
-  run([...story, 'first', join(folder, 'answers.json')], environment, 'killed')
+  if (servers.size > 0) runIn(checkout, ['dist/cli/main.js', 'migrate', 'stories/apps/app.ts'], environment, 'well')
+  const story = ['--import', 'jiti/register', 'stories/apps/story.ts']
+  runIn(checkout, [...story, 'first', join(folder, 'answers.json')], environment, 'killed')
   for (const name of files) shrink(dataDir, name, 'pragma wal_checkpoint(truncate)')
-  // The number of the commit that contains the order 'decided'. After a kill, 0.3.0 first parks only one command, while
-  // the other releases first park all waiting commands.
-  const commits = release === '0.3.0' ? 2 : waiting.length + 1
+  // The number of the commit that contains the order 'decided'. After a kill, 0.2.0 and 0.4.0 first park all waiting commands,
+  // 0.3.0 first parks one command, and later releases park none.
+  const commits = release === '0.3.0' ? 2 : releasesSince('0.5.0').includes(release) ? 1 : waiting.length + 1
   const decided = isFirst ? 'commit.after-journal' : `${layout === 'postgres' ? 'acknowledge.before' : 'commit.after-decision'}:${commits}`
-  run([...story, 'second'], { ...environment, HEADRACE_CRASH_POINT: decided }, 'killed')
-  for (const name of readdirSync(dataDir)) if (/\.sqlite(-wal)?$/.test(name)) copyFileSync(join(dataDir, name), join(folder, name))
+  runIn(checkout, [...story, 'second'], { ...environment, HEADRACE_CRASH_POINT: decided }, 'killed')
+  for (const name of readdirSync(dataDir)) if (/\.sqlite(-wal|\.stamp)?$/.test(name)) copyFileSync(join(dataDir, name), join(folder, name))
   for (const [place, { url }] of servers) {
     const dump = dumpOf(url)
     writeFileSync(join(folder, `${place}.sql`), dump)
     const prepared = await preparedIn(place, url, dump)
+    if (layout !== 'postgres' && !/'decided'|\(11, ?'e'/.test(prepared))
+      throw new Error(`${place} has not prepared the order 'decided', so the kill missed its commit. Correct 'commits'.`)
     if (prepared !== '') writeFileSync(join(folder, `${place}.prepared.sql`), prepared)
-    else if (layout !== 'postgres')
-      throw new Error(`${place} has no prepared transaction, so the kill missed its commit. Correct 'commits'.`)
   }
 }
 

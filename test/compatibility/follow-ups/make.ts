@@ -6,27 +6,20 @@
  *
  * Run this script once per release. Never regenerate the files of a release.
  */
-import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { startPostgres } from '../../support/dev-servers/servers.ts'
+import { checkoutOf, runIn } from '../checkout.ts'
 import { dumpOf, runSql } from '../dumps.ts'
-import { checkoutOf, type Release, releasesSince } from '../releases.ts'
+import { type Release, releasesSince } from '../releases.ts'
 import { dumpsOf, environmentOf, type Layout, layouts } from './layouts.ts'
 
 const releases = releasesSince('0.4.0')
 const release = releases.find((each) => each === process.argv[2]) as Release
 if (release === undefined) throw new Error(`Name a release: ${releases.join(', ')}.`)
 const checkout = checkoutOf(release)
-const programs = join(checkout, 'store-follow-ups')
-cpSync(import.meta.dirname, programs, { recursive: true })
-
-function run(args: readonly string[], environment: object, ends: 'killed' | 'well'): void {
-  const { status, signal } = spawnSync(process.execPath, args, { cwd: checkout, env: { ...process.env, ...environment }, stdio: 'inherit' })
-  if (ends === 'killed' ? signal !== 'SIGKILL' : status !== 0) throw new Error(`${args.join(' ')} ended with ${signal ?? status}.`)
-}
 
 /** Runs SQL that keeps a SQLite file small, such as setting a small page size or truncating the WAL. */
 function shrink(path: string, sql: string): void {
@@ -55,15 +48,15 @@ async function make(layout: Layout, dataDir: string, serverUrl: string): Promise
   const environment = environmentOf(layout, dataDir, [...urls.values()])
   const files = sqliteFilesOf(layout, dataDir)
   for (const path of files) shrink(path, 'pragma page_size = 512; create table small (one integer); drop table small')
-  if (urls.size > 0) run(['dist/cli/main.js', 'migrate', join(programs, 'app.ts')], environment, 'well')
-  const story = ['--import', 'jiti/register', join(programs, 'story.ts'), join(folder, 'answers.json')]
-  run(story, { ...environment, HEADRACE_CRASH_POINT: layouts[layout].crashPoint }, 'killed')
+  if (urls.size > 0) runIn(checkout, ['dist/cli/main.js', 'migrate', 'stories/follow-ups/app.ts'], environment, 'well')
+  const story = ['--import', 'jiti/register', 'stories/follow-ups/story.ts', join(folder, 'answers.json')]
+  runIn(checkout, story, { ...environment, HEADRACE_CRASH_POINT: layouts[layout].crashPoint }, 'killed')
   // The data in `apps` already covers a WAL that a killed node has left behind.
   for (const path of files) shrink(path, 'pragma wal_checkpoint(truncate)')
   if (files.length > 0)
     cpSync(dataDir, folder, {
       recursive: true,
-      filter: (path) => statSync(path).isDirectory() || /\.(?:sqlite|partitions\.json)$/.test(path),
+      filter: (path) => statSync(path).isDirectory() || /\.(?:sqlite|stamp|partitions\.json)$/.test(path),
     })
   for (const [dump, url] of urls) writeFileSync(join(folder, dump), dumpOf(url))
 }

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { setTimeout } from 'node:timers/promises'
-import { setClock } from './clock.ts'
+import { setClock } from '../clock.ts'
 import { diary } from './diary.ts'
 import { type Answers, crossing, sent, written } from './notes.ts'
 

@@ -1,13 +1,14 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { etcdDecisions, etcdLocks } from '../../../src/entries/etcd.ts'
 import { createLocks } from '../../../src/components/lock/index.ts'
+import { readDecision } from '../../../src/components/transaction/coordinator/registrations.ts'
 import { startEtcd } from '../../support/dev-servers/servers.ts'
 import { deploymentOf, releasesSince } from '../releases.ts'
 import { closedAtEnd, describeOn, storedJson } from './stored.ts'
 
 interface StoredKeys {
   readonly token: number
-  readonly gids: Record<'commit' | 'abort', string>
+  readonly gids: Record<'commit' | 'abort' | 'undecided', string>
   readonly keys: readonly { key: string; value: string }[]
 }
 
@@ -31,6 +32,8 @@ describeOn(['etcd'], 'the keys in etcd', () => {
       expect(await log.wasUsedBy(deploymentOf(release))).toBe(true)
       expect(await log.decideAbort(gids.commit, [])).toMatchObject({ verdict: 'commit', participants: ['stock', 'wallet'] })
       expect(await log.decision(gids.abort)).toMatchObject({ verdict: 'abort' })
+      // Without the coordinator's registration, this call would refuse the log as a wrong one.
+      if (releasesSince('0.5.0').includes(release)) expect(await readDecision(log, gids.undecided)).toBeNull()
     },
   )
 })

@@ -6,7 +6,7 @@
  *
  * Run this script once per release. The fixtures of a release are never regenerated.
  */
-import { cpSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import {
   type Server,
@@ -17,8 +17,9 @@ import {
   startRabbitmq,
   startRedis,
 } from '../../support/dev-servers/servers.ts'
+import { checkoutOf } from '../checkout.ts'
 import { dumpOf, runSql } from '../dumps.ts'
-import { checkoutOf, deploymentOf, releases } from '../releases.ts'
+import { deploymentOf, releases } from '../releases.ts'
 
 const starts = {
   postgres: startPostgres,
@@ -32,8 +33,7 @@ const starts = {
 const [name, ...chosen] = process.argv.slice(2)
 const release = releases.find((each) => each === name)
 if (release === undefined) throw new Error(`Name a release: ${releases.join(', ')}.`)
-const programs = join(checkoutOf(release), 'store-parts')
-cpSync(join(import.meta.dirname, 'store'), programs, { recursive: true })
+const programs = join(checkoutOf(release), 'stories/parts/store')
 
 for (const program of chosen.length > 0
   ? chosen

@@ -1,6 +1,7 @@
 /**
- * Saves the state of a coordinator over three databases that reached epoch 7 and then crashed with four transactions in
- * doubt.
+ * Saves the state of a coordinator over three databases that reached epoch 7 and then crashed with transactions in doubt.
+ * Each database is the home of a decided and of an undecided transaction. Recovery aborts an undecided transaction only if
+ * its home has the coordinator's registration. The files of releases before 0.5.0 have only one undecided transaction.
  *
  * A database dump cannot contain prepared branches. So each branch is committed after the dump. The rows that the
  * branch added are saved, with the name that the branch had on its server.
@@ -31,6 +32,8 @@ export async function store({ deployment, folder, start, dumpOf, runSql }) {
   const coordinator = await createCoordinator({ deployment, databases, epoch: 7, recovery: false })
   const newGid = async (home) => {
     const transaction = await coordinator.begin({ home })
+    // The coordinator registers in home before its first statement there.
+    await transaction.database(home).selectIn('sale', 'gid', [transaction.gid])
     await transaction.abort()
     return transaction.gid
   }
@@ -44,6 +47,8 @@ export async function store({ deployment, folder, start, dumpOf, runSql }) {
     { home: 'wallet', prepared: ['stock'], isDecided: true },
     { home: 'shop', prepared: ['stock', 'wallet'], isDecided: true },
     { home: 'shop', prepared: ['stock', 'wallet'], isDecided: false },
+    { home: 'stock', prepared: ['wallet'], isDecided: false },
+    { home: 'wallet', prepared: ['stock'], isDecided: false },
   ]
   for (const each of transactions) {
     each.gid = await newGid(each.home)
