@@ -2,7 +2,7 @@
 import { beforeEach, expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { createRandom } from '../std/random.ts'
-import { testSeed } from '../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../test/support/random-seed.ts'
 import { sendCommand, sendQuery } from './send-and-wait.ts'
 import type { Fetch } from './index.ts'
 import { RetryLoop } from './retry-loop.ts'

@@ -3,7 +3,7 @@ import pg from 'pg'
 import { expect, it, onTestFinished } from 'vitest'
 import { listen } from '../std/diagnostics.ts'
 import { serverMissing, startPostgres } from '../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { countingApp, migrateDatabase, nodes, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')

@@ -17,7 +17,7 @@ import { postgresQueue } from '../components/queue/postgres/engine.ts'
 import { urlWithServerErrors } from '../../test/support/queue/protocol-proxy.ts'
 import { pause } from '../std/async/backoff.ts'
 import { serverMissing, startPostgres } from '../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')

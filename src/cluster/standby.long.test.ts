@@ -5,7 +5,7 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { postgres } from '../databases/postgres/database.ts'
 import { serverMissing, startPostgres } from '../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { connectClient, countingApp, migrateDatabase, startApp } from '../../test/support/cluster/harness.ts'
 
 const missing = serverMissing('postgres')

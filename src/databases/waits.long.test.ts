@@ -1,10 +1,10 @@
 /** Tests, on every engine, the calls that have to wait in a participant: how their wait ends, and which other calls they block. */
 import type { Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { codeOf } from '../deprecated/testing/assertions.ts'
+import { codeOf } from '../../test/support/assertions.ts'
 import { pause } from '../std/async/backoff.ts'
 import { withTimeout } from '../std/async/timeout.ts'
-import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { engines, newGid, managedPoolEngines, type TestDatabase, titleOf } from '../../test/support/databases/engines.ts'
 import type { Branch, BranchStart, Participant } from './participant-contract.ts'
 

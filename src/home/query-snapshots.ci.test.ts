@@ -9,7 +9,7 @@ import { serverMissing, startPgbouncer } from '../../test/support/dev-servers/se
 import { postgres } from '../entries/postgres.ts'
 import { accept, command, type DatabaseHandle, defineApp, query, table } from '../entries/index.ts'
 import { deferred } from '../std/async/deferred.ts'
-import { TcpProxy } from '../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { openReaders } from './open-query-readers.ts'
 
 const schema = 'create table if not exists account (id integer primary key not null, cents integer not null)'

@@ -14,7 +14,7 @@ import { listen } from '../std/diagnostics.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, type App, command, defineApp, HeadraceError, reject } from '../entries/index.ts'
 import { createRandom, type Random } from '../std/random.ts'
-import { testSeed as seed } from '../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../test/support/random-seed.ts'
 
 const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? repeatCount({ some: 8_000, all: 20_000 }))
 const inFlightAtMost = 800

@@ -10,7 +10,7 @@ import { faultsOf } from '../../test/watch/streams.ts'
 import type { WatchMessage, WatchRequest } from '../link/contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import { createRandom } from '../std/random.ts'
-import { testSeed } from '../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../test/support/random-seed.ts'
 import { Subscriptions } from './subscriptions.ts'
 
 const poll = <T>(read: () => T) => expect.poll(read, { interval: 5 })

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { createConnection } from 'mysql2/promise'
 import { Client } from 'pg'
-import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../support/tcp-proxy.ts'
 import { endBranchManually } from '../support/mysql-client.ts'
 
 /** The source of an app with two server databases and one SQLite file. The server URLs come from environment variables. */

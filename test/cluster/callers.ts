@@ -1,6 +1,6 @@
 /** Callers that send the commands and queries of `app.mjs` to a group's nodes, and record the responses. */
 import { createRandom } from '../../src/std/random.ts'
-import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../support/random-seed.ts'
 
 /** The prefix of a command's name, and of the names of the counters that the command increments. */
 export type Family = 'counter' | 'ledger' | 'both'

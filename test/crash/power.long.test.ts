@@ -3,7 +3,7 @@
  * survive. Killing the process cannot test this, because the kernel still has all data that the process wrote.
  */
 import { describe, expect, test } from 'vitest'
-import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../support/random-seed.ts'
 import { repeatCount } from '../support/tiers.ts'
 import { skipSuffix, Disk, whyNoPowerCut } from './disk.ts'
 import { runPowerCuts } from './power-cuts.ts'

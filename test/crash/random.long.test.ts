@@ -8,7 +8,7 @@
 import { expect, onTestFinished, test } from 'vitest'
 import { crashPointNames } from '../../src/std/crash-point.ts'
 import { createRandom, type Random } from '../../src/std/random.ts'
-import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../support/random-seed.ts'
 import { repeatCount } from '../support/tiers.ts'
 import { type ProcessPlan, assertInvariants, type Scenario, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'

@@ -8,7 +8,7 @@ import { postgresQueue } from '../../src/entries/postgres.ts'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { createQueue } from '../../src/components/queue/index.ts'
 import { createRandom } from '../../src/std/random.ts'
-import { testSeed as seed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../support/random-seed.ts'
 import { places, startExample } from './nodes.ts'
 
 const rooms = ['kitchen', 'garden', 'roof']

@@ -4,7 +4,7 @@
  */
 import { describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
-import { testSeed as seed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../support/random-seed.ts'
 import { type Place, startExample } from './nodes.ts'
 
 const players = Array.from({ length: 25 }, (_, n) => `player-${n}`)

@@ -9,7 +9,7 @@ import { type App, defineApp, query } from '../../src/entries/index.ts'
 import { afterEach, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
 import { buy, putStock, putWallet, stockLeft } from '../../examples/flash-sale/app.ts'
-import { testSeed as seed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../support/random-seed.ts'
 import { repeatCount } from '../support/tiers.ts'
 
 const skus = ['hot', 'warm', 'cold']

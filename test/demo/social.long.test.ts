@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { createRandom } from '../../src/std/random.ts'
-import { testSeed as seed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../support/random-seed.ts'
 import { get, type Node, post, social, startNode, temporaryFolder } from '../cli/headrace.ts'
 
 const folder = temporaryFolder()

@@ -14,7 +14,7 @@ import { LogEventPublisher } from '../../src/owner/command-log/event-publisher.t
 import { pause } from '../../src/std/async/backoff.ts'
 import { injectAtEveryStep } from '../support/every-step.ts'
 import { freePort } from '../support/dev-servers/servers.ts'
-import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../support/tcp-proxy.ts'
 import { afterTest, errorOf, sendCommand } from '../support/apps.ts'
 import { repeatCount } from '../support/tiers.ts'
 import {

@@ -40,7 +40,6 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // The testing entry point runs a whole app, so it may load every part. An app needs croner, because `nextCronTime` is synchronous.
   testing: { parts, packages: ['croner'] },
-  'testing/servers': { parts: [], packages: [] },
   client: { parts: [], packages: [] },
   server: { parts: [], packages: ['fastify', 'fastify-plugin', 'prom-client'] },
 }

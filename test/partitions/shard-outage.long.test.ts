@@ -1,7 +1,7 @@
 /** Makes one shard unavailable to all nodes, and checks that the other shards go on. */
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../support/dev-servers/servers.ts'
-import type { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
+import type { TcpProxy } from '../support/tcp-proxy.ts'
 import { get } from '../cli/headrace.ts'
 import { pause } from '../cluster/callers.ts'
 import { skipSuffix } from '../crash/disk.ts'

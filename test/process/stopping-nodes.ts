@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { signalIfRunning } from '../../src/tools/dev-servers/signals.ts'
 import { startPostgres } from '../support/dev-servers/servers.ts'
-import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../support/tcp-proxy.ts'
 import { get, headrace, type Node, post, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { onFinished, poll } from '../support/concurrent.ts'
 

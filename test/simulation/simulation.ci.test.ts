@@ -1,6 +1,6 @@
 /** Simulates histories with all kinds of apps and faults. The seed of the run is the seed of the first history. */
 import { expect, test } from 'vitest'
-import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../support/random-seed.ts'
 import { nightly, repeatCount } from '../support/tiers.ts'
 import { runHistories, simulate } from './simulate.ts'
 

@@ -4,7 +4,7 @@
  */
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../support/random-seed.ts'
 import { filesOf } from './tree.ts'
 
 const isTestCode = (name: string): boolean =>

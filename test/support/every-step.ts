@@ -19,8 +19,8 @@ import { defectCode } from '../../src/std/async/detach.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { errorMessage, fieldOf } from '../../src/std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../../src/std/async/timeout.ts'
-import { testSeed } from '../../src/deprecated/testing/random-seed.ts'
-import { TcpProxy } from '../../src/deprecated/testing/tcp-proxy.ts'
+import { testSeed } from './random-seed.ts'
+import { TcpProxy } from './tcp-proxy.ts'
 
 /**
  * The kind of fault to inject. With 'silence', the server responds again once the call has finished. With

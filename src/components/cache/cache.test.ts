@@ -3,7 +3,7 @@ import { afterEach, describe, expect, it, vi } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
-import { testSeed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../../test/support/random-seed.ts'
 import { assertNoStaleReads } from '../../../test/support/cache/coherence-harness.ts'
 import { type Cache, type CacheOptions, createCache, type Load, cached } from './index.ts'
 

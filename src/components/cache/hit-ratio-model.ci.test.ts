@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { zipf } from '../../deprecated/testing/synthetic-cache-workloads.ts'
+import { zipf } from '../../../test/support/cache/synthetic-workloads.ts'
 import { createCache } from './index.ts'
 import { type CacheRun, type DrawnKey, predictCache } from './hit-ratio-model.ts'
 

@@ -2,7 +2,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { deferred } from '../../std/async/deferred.ts'
 import { type Server, serverMissing, startRedis } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import type { CacheStore } from './contract.ts'
 import { type Cache, type CacheOptions, createCache } from './index.ts'
 import { redisCacheBus } from './redis/bus.ts'

@@ -6,9 +6,9 @@ import { redisCacheBus } from './redis/bus.ts'
 import type { CacheStore } from './contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
-import { testSeed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../../test/support/random-seed.ts'
 import { type Server, serverMissing, startRedis } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { type Cache, type CacheOptions, createCache, type Serializer, cached } from './index.ts'
 
 const missing = serverMissing('redis')

@@ -17,7 +17,7 @@ import { redisLocks } from './redis/engine.ts'
 import { sqliteLocks } from './sqlite/engine.ts'
 import { createRandom, type Random } from '../../std/random.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { testSeed as seed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../../test/support/random-seed.ts'
 import { type Server, serverMissing, startEtcd, startRedis } from '../../../test/support/dev-servers/servers.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres') ?? serverMissing('etcd')

@@ -10,7 +10,7 @@ import { postgresFenceSql } from './postgres/fence.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startRedis } from '../../../test/support/dev-servers/servers.ts'
 import { createRandom } from '../../std/random.ts'
-import { testSeed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../../test/support/random-seed.ts'
 import { LockWorker } from '../../../test/support/lock/worker-process.ts'
 
 const missing = serverMissing('redis') ?? serverMissing('postgres')

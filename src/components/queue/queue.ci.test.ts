@@ -11,7 +11,7 @@ import { type QueueTopic, sharedPartition, type TopicOptions } from './contract.
 import { sqliteQueue } from './sqlite/engine.ts'
 import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
-import { testSeed as seed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../../test/support/random-seed.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { createQueue, type Delivery, type Queue, type QueueOptions, Unprocessable } from './index.ts'
 

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { refusingAddress } from '../../../test/support/refusing-address.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { type Server, serverMissing, startEtcd } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { type EtcdConnection, etcdConnection } from './connection.ts'
 import { mayBeApplied } from './errors.ts'
 import { startRequestProxy } from '../../../test/support/connections/etcd/request-proxy.ts'

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { createRandom, type Random } from '../../std/random.ts'
-import { testSeed as seed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../../test/support/random-seed.ts'
 import { frame } from '../grpc.ts'
 import { ageOfLease, grantLease, logIn, renewLease, transaction, watchKey } from './requests.ts'
 import { createFrameDecoder, encode, type Field, Message, messageBytesMax } from './protobuf.ts'

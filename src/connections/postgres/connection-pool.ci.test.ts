@@ -7,7 +7,7 @@ import { postgresLocks } from '../../components/lock/postgres/engine.ts'
 import { postgresFenced } from '../../components/lock/postgres/fence.ts'
 import { postgresQueue } from '../../components/queue/postgres/engine.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { ConnectionPool } from './connection-pool.ts'
 
 const missing = serverMissing('postgres')

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type Server, serverMissing, startRedis } from '../../../test/support/dev-servers/servers.ts'
 import { blockEventLoop } from '../../../test/support/process-pause.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { RedisConnection, type RedisConnectionOptions } from './connection.ts'
 
 const missing = serverMissing('redis')

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, describe, it } from 'vitest'
 import type { Participant } from '../participant-contract.ts'
 import { participantConformance } from '../../../test/support/databases/participant-conformance.ts'
 import { type Server, serverMissing, startPostgres } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { postgres } from './database.ts'
 
 const missing = serverMissing('postgres')

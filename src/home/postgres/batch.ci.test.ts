@@ -10,7 +10,7 @@ import type { Database } from '../../databases/contract.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import type { Batch } from '../contract.ts'
 import { entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'
-import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { codeOf } from '../../../test/support/assertions.ts'
 import { behindProxy, opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')

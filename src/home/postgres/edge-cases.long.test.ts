@@ -5,9 +5,9 @@
 import { afterAll, describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { serverMissing, startPgbouncer, type Server } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { homeConformance } from '../../../test/support/home/conformance.ts'
-import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { codeOf } from '../../../test/support/assertions.ts'
 import { newStore, store } from '../../../test/support/home/postgres/homes.ts'
 
 const withoutPostgres = serverMissing('postgres')

@@ -7,7 +7,7 @@ import { homeTablePrivilegesV1 } from '../../databases/postgres/system-tables/ho
 import { tablePrivileges } from '../../databases/sql/system-tables.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { commitOf, deadLetterOf, entryOf, fill, positionsOf } from '../../../test/support/home/harness.ts'
-import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { codeOf } from '../../../test/support/assertions.ts'
 import { type DatabaseStore, opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')

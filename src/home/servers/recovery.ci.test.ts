@@ -23,7 +23,7 @@ import type { Committed, DecidingHome } from '../contract.ts'
 import type { Decision } from '../../databases/participant-contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { codeOf } from '../../../test/support/assertions.ts'
 import { deploymentOf } from './recovery.ts'
 
 beforeEach(() => useSteppedClock(20))

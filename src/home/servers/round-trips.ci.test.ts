@@ -5,7 +5,7 @@ import { afterTest } from '../../../test/support/apps.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { accept, type Row, table } from '../../entries/index.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 
 const missing = serverMissing('postgres') ?? serverMissing('mariadb')
 

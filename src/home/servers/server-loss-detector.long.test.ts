@@ -7,7 +7,7 @@ import { postgres } from '../../databases/postgres/database.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../entries/index.ts'
 import { serverMissing, startPostgres } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 
 const longer = { timeout: 30_000 }
 const schema = 'create table if not exists step (n integer primary key, at_ms bigint not null)'

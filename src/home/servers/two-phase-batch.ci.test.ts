@@ -23,7 +23,7 @@ import type { MemoryFault } from '../../entries/memory.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { DecidingHome, Home } from '../contract.ts'
-import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { codeOf } from '../../../test/support/assertions.ts'
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 
 /** Returns the ids that are visible in the SQLite file and on each server. */

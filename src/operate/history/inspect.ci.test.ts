@@ -5,7 +5,7 @@ import { connectClient, countingApp, createDatabase, nodes, startApp } from '../
 import { firstLocatedTable, outcomeTables } from '../../databases/postgres/system-tables/home-tables.ts'
 import type { Operations } from '../../link/contract.ts'
 import type { CommandFilter, CommandSummary } from '../../link/history-contract.ts'
-import { codeOf } from '../../deprecated/testing/assertions.ts'
+import { codeOf } from '../../../test/support/assertions.ts'
 import { forHomes, hour, minute, ScriptApp, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const polling = { timeout: 20_000, interval: 10 }

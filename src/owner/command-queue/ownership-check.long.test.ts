@@ -8,7 +8,7 @@ import { accept, command, defineApp } from '../../entries/index.ts'
 import { connectClient, countingApp, createDatabase, nodes, startApp } from '../../../test/support/cluster/harness.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { CommandPartition } from './command-partition.ts'
 
 /**

@@ -14,7 +14,7 @@ import { accept, command, defineApp } from '../../entries/index.ts'
 import { sqlTemplate } from '../../components/queue/outbox/inbox.ts'
 import { interceptedUrl } from '../../../test/support/queue/protocol-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 
 const schema = 'create table if not exists item (id varchar(100) primary key)'
 const endEveryMs = 150

@@ -13,7 +13,7 @@ import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 
 const missing = serverMissing('postgres')
 const schema = 'create table if not exists account (name text primary key, balance bigint not null)'

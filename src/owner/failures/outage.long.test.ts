@@ -10,7 +10,7 @@ import { type AppOptions, accept, command, defineApp } from '../../entries/index
 import { urlWithServerErrors } from '../../../test/support/queue/protocol-proxy.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { freezeFor, useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import { homeProbeMs } from './outage.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'

@@ -10,7 +10,7 @@ import { sqlite } from '../../entries/sqlite.ts'
 import { noCounts } from '../../home/contract.ts'
 import { accept, command, defineApp, followUp } from '../../entries/index.ts'
 import { deferred } from '../../std/async/deferred.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { Backlog } from '../backlog/backlog.ts'
 import { entryOf } from '../command-state.ts'
 

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { performLimitsOf } from '../../app/perform.ts'
-import { testSeed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../../test/support/random-seed.ts'
 import { CallLimiter } from './call-limiter.ts'
 
 const call = { tenant: 'a' }

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { DuePage, StoredFollowUp } from '../../home/follow-up-contract.ts'
-import { testSeed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../../test/support/random-seed.ts'
 import { LoadedFollowUps } from './loaded-follow-ups.ts'
 
 /** A lane with its stored rows, driven as the owner drives it. */

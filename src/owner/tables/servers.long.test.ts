@@ -8,7 +8,7 @@ import { afterTest, collectEvents, nextEvent } from '../../../test/support/apps.
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { accept, table } from '../../entries/index.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { count, type Item, items, startItems, tablesOn } from '../../../test/support/owner/tables/conformance.ts'
 import { viewsOn } from '../../../test/support/owner/tables/view-conformance.ts'
 

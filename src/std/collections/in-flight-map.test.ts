@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { promotedShare } from '../../../test/support/old-generation.ts'
-import { testSeed } from '../../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../../test/support/random-seed.ts'
 import { createRandom } from '../random.ts'
 import { InFlightMap } from './in-flight-map.ts'
 

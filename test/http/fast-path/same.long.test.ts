@@ -3,7 +3,7 @@
  * HEADRACE_VISITS sets the number of visits.
  */
 import { test } from 'vitest'
-import { testSeed } from '../../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../../support/random-seed.ts'
 import { repeatCount } from '../../support/tiers.ts'
 import { compareRandomVisits } from './random-requests.ts'
 

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
 import { createRandom } from '../../../src/std/random.ts'
-import { testSeed } from '../../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../random-seed.ts'
 import { createCache } from '../../../src/components/cache/cache.ts'
 import { assertNoStaleReads } from './coherence-harness.ts'
 import {

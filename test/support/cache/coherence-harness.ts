@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { HeadraceError } from '../../../src/std/errors/errors.ts'
 import { createRandom, type Random } from '../../../src/std/random.ts'
-import { testSeed } from '../../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../random-seed.ts'
 import type { Cache } from '../../../src/components/cache/cache.ts'
 import { type Cached, cached } from '../../../src/components/cache/loading/load-context.ts'
 

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { setTimeout as wait } from 'node:timers/promises'
 import { emptyRead } from '../../../src/components/cache/contract.ts'
 import { createRandom } from '../../../src/std/random.ts'
-import { TcpProxy } from '../../../src/deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../tcp-proxy.ts'
 import {
   type CacheHarness,
   floorKeepMs,

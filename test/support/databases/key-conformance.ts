@@ -8,7 +8,7 @@
 import * as fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { repeatCount } from '../tiers.ts'
-import { testSeed as seed } from '../../../src/deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../random-seed.ts'
 import type { Database, Row, SqlValue } from '../../../src/databases/contract.ts'
 import type { Participant } from '../../../src/databases/participant-contract.ts'
 

@@ -1,8 +1,8 @@
 /** Tests that the database methods behave on every engine as `databases/contract.ts` specifies. */
 import assert from 'node:assert/strict'
 import type { Database, ReadDatabase } from '../../../src/databases/contract.ts'
-import { codeOf } from '../../../src/deprecated/testing/assertions.ts'
-import type { TestRunner } from '../../../src/deprecated/testing/lock-conformance.ts'
+import { codeOf } from '../assertions.ts'
+import type { TestRunner } from '../lock/lock-conformance.ts'
 
 /** A database with the empty tables `item` and `pair`, as defined in `test/support/home/harness.ts`. */
 export interface DatabaseUnderTest {

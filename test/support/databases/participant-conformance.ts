@@ -12,8 +12,8 @@ import assert from 'node:assert/strict'
 import { HeadraceError } from '../../../src/std/errors/errors.ts'
 import type { Branch, BranchEnd, BranchStart, Decision, PartitionEpoch, Participant } from '../../../src/databases/participant-contract.ts'
 import { databaseConformance } from './method-conformance.ts'
-import { codeOf } from '../../../src/deprecated/testing/assertions.ts'
-import type { TcpProxy } from '../../../src/deprecated/testing/tcp-proxy.ts'
+import { codeOf } from '../assertions.ts'
+import type { TcpProxy } from '../tcp-proxy.ts'
 
 export interface OpenParticipantOptions {
   /** If true, the participant connects through the harness's `proxy()`. Default: false. */

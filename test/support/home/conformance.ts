@@ -5,7 +5,7 @@
  *   homeConformance({ describe, it }, 'one SQLite file', { databases: ['left'], create })
  */
 import assert from 'node:assert/strict'
-import type { TestRunner } from '../../../src/deprecated/testing/lock-conformance.ts'
+import type { TestRunner } from '../lock/lock-conformance.ts'
 import { HeadraceError } from '../../../src/std/errors/errors.ts'
 import type { Batch, Home, QueuedEvent } from '../../../src/home/contract.ts'
 import {
@@ -20,7 +20,7 @@ import {
   positionsOf,
   recordOf,
 } from './harness.ts'
-import { codeOf } from '../../../src/deprecated/testing/assertions.ts'
+import { codeOf } from '../assertions.ts'
 import { followUpConformance } from './follow-up-conformance.ts'
 import { historyConformance } from './history-conformance.ts'
 import { homeModel } from './model.ts'

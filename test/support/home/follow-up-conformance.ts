@@ -1,7 +1,7 @@
 /** The part of home's conformance suite that covers follow-ups (home/follow-up-contract.ts). */
 import assert from 'node:assert/strict'
-import { codeOf } from '../../../src/deprecated/testing/assertions.ts'
-import type { TestRunner } from '../../../src/deprecated/testing/lock-conformance.ts'
+import { codeOf } from '../assertions.ts'
+import type { TestRunner } from '../lock/lock-conformance.ts'
 import type { DeadLetter, Home } from '../../../src/home/contract.ts'
 import {
   applyLane,

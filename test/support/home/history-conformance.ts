@@ -1,7 +1,7 @@
 /** The part of home's conformance suite (conformance.ts) that tests the searches for operators. */
 import assert from 'node:assert/strict'
-import { codeOf } from '../../../src/deprecated/testing/assertions.ts'
-import type { TestRunner } from '../../../src/deprecated/testing/lock-conformance.ts'
+import { codeOf } from '../assertions.ts'
+import type { TestRunner } from '../lock/lock-conformance.ts'
 import type { Home, StoredOutcome } from '../../../src/home/contract.ts'
 import type { OutcomeSearch, SearchPage } from '../../../src/home/history-contract.ts'
 import { commitOf, deadLetterOf, entryOf, fill, type OnStore, outcomeOf, positionsOf } from './harness.ts'

@@ -4,10 +4,10 @@
  */
 import assert from 'node:assert/strict'
 import { repeatCount } from '../tiers.ts'
-import type { TestRunner } from '../../../src/deprecated/testing/lock-conformance.ts'
+import type { TestRunner } from '../lock/lock-conformance.ts'
 import { createRandom, type Random } from '../../../src/std/random.ts'
 import { errorMessage } from '../../../src/std/errors/thrown-values.ts'
-import { testSeed as seed } from '../../../src/deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../random-seed.ts'
 import type { Entry, Home, RedriveResult, StoredOutcome } from '../../../src/home/contract.ts'
 import { allOf, commitOf, deadLetterOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
 

@@ -1,6 +1,6 @@
 /** The part of home's conformance suite (conformance.ts) that tests dead letters and outcomes. */
 import assert from 'node:assert/strict'
-import type { TestRunner } from '../../../src/deprecated/testing/lock-conformance.ts'
+import type { TestRunner } from '../lock/lock-conformance.ts'
 import { pause } from '../../../src/std/async/backoff.ts'
 import type { Entry } from '../../../src/home/contract.ts'
 import { allOf, commitOf, deadLetterOf, entryOf, fill, type OnStore, outcomeOf, positionsOf, recordOf } from './harness.ts'

@@ -9,8 +9,8 @@ import { HeadraceError } from '../../../src/std/errors/errors.ts'
 import { FencedError, type Fenceable } from '../../../src/components/lock/contract.ts'
 import { deferred } from '../../../src/std/async/deferred.ts'
 import { createRandom } from '../../../src/std/random.ts'
-import { testSeed as seed } from '../../../src/deprecated/testing/random-seed.ts'
-import type { TestRunner } from '../../../src/deprecated/testing/lock-conformance.ts'
+import { testSeed as seed } from '../random-seed.ts'
+import type { TestRunner } from './lock-conformance.ts'
 
 /** Reads and writes named integer registers inside a transaction that has passed the fencing token check. */
 export interface FencedRegisters {

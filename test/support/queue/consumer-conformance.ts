@@ -9,7 +9,7 @@ import { deferred } from '../../../src/std/async/deferred.ts'
 import { blockEventLoop } from '../process-pause.ts'
 import type { Delivery } from '../../../src/components/queue/message.ts'
 import { type ConsumerHarness, type Member, type QueueRunner, fixtureFor } from './fixture.ts'
-import { waitMs, until } from '../../../src/deprecated/testing/assertions.ts'
+import { waitMs, until } from '../assertions.ts'
 
 export function consumerConformance({ describe, it, itAlone = it }: QueueRunner, name: string, harness: ConsumerHarness): void {
   const withFixture = fixtureFor(harness)

@@ -10,7 +10,7 @@ import { type RabbitmqQueueEngine, type RabbitmqQueueOptions, rabbitmqQueue } fr
 import { partitionOf } from '../../../src/components/queue/partition.ts'
 import { intakeOf, queuesOf, delayQueueName } from '../../../src/components/queue/rabbitmq/topology.ts'
 import type { Server } from '../dev-servers/servers.ts'
-import { TcpProxy } from '../../../src/deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../tcp-proxy.ts'
 
 export const group = 'g'
 export const partitions = 2

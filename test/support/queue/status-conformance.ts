@@ -7,7 +7,7 @@ import { pause } from '../../../src/std/async/backoff.ts'
 import { deferred } from '../../../src/std/async/deferred.ts'
 import type { Delivery, PublishOptions } from '../../../src/components/queue/message.ts'
 import { type ConsumerHarness, type QueueRunner, fixtureFor } from './fixture.ts'
-import { waitMs, until } from '../../../src/deprecated/testing/assertions.ts'
+import { waitMs, until } from '../assertions.ts'
 
 const unknown = { state: 'unknown', progress: null, result: null, reason: null }
 const open = { ...unknown, state: 'open' }

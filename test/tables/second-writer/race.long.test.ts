@@ -6,7 +6,7 @@
  */
 import { describe, expect, it } from 'vitest'
 import { serverMissing } from '../../support/dev-servers/servers.ts'
-import { testSeed } from '../../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../../support/random-seed.ts'
 import { skipSuffix } from '../../crash/disk.ts'
 import { startRace } from './race.ts'
 

@@ -5,7 +5,7 @@
  */
 import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/std/async/deferred.ts'
-import { testSeed } from '../../../src/deprecated/testing/random-seed.ts'
+import { testSeed } from '../../support/random-seed.ts'
 import type { Engine } from '../../support/tables.ts'
 import { type Call, isRead, textOf } from '../../tables/interpreter.ts'
 import { type Loaded, startLiveApp } from './app.ts'

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { repeatCount } from '../../../../test/support/tiers.ts'
 import { hash32 } from '../../../std/hash.ts'
 import { frequencyMax, QueueNode, S3Fifo } from './s3-fifo.ts'
-import { shifting, zipf, zipfWithScans } from '../../../deprecated/testing/synthetic-cache-workloads.ts'
+import { shifting, zipf, zipfWithScans } from '../../../../test/support/cache/synthetic-workloads.ts'
 
 class Numbered extends QueueNode {
   readonly key: number

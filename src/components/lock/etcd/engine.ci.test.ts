@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { type RequestProxy, startRequestProxy } from '../../../../test/support/connections/etcd/request-proxy.ts'
 import { etcdctl, type Server, serverMissing, startEtcd } from '../../../../test/support/dev-servers/servers.ts'
-import { lockConformance } from '../../../deprecated/testing/lock-conformance.ts'
+import { lockConformance } from '../../../../test/support/lock/lock-conformance.ts'
 import type { LockEngine } from '../contract.ts'
 import { clientAt } from '../../../../test/support/lock/etcd/client.ts'
 import { etcdLocks } from './engine.ts'

@@ -1,5 +1,5 @@
 import { describe, it } from 'vitest'
-import { lockConformance } from '../../../deprecated/testing/lock-conformance.ts'
+import { lockConformance } from '../../../../test/support/lock/lock-conformance.ts'
 import { memoryLocks } from './engine.ts'
 import { MemoryLockStore } from './store.ts'
 

@@ -1,7 +1,7 @@
 import { Cluster } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LockEngine } from '../contract.ts'
-import { lockConformance } from '../../../deprecated/testing/lock-conformance.ts'
+import { lockConformance } from '../../../../test/support/lock/lock-conformance.ts'
 import { type RedisCluster, startRedisCluster } from '../../../../test/support/redis-cluster.ts'
 import { serverMissing } from '../../../../test/support/dev-servers/servers.ts'
 import { redisLocks } from './engine.ts'

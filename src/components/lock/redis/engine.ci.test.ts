@@ -1,7 +1,7 @@
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { LockEngine } from '../contract.ts'
-import { lockConformance } from '../../../deprecated/testing/lock-conformance.ts'
+import { lockConformance } from '../../../../test/support/lock/lock-conformance.ts'
 import { type Server, serverMissing, startRedis } from '../../../../test/support/dev-servers/servers.ts'
 import { redisLocks } from './engine.ts'
 

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { lockConformance } from '../../../deprecated/testing/lock-conformance.ts'
+import { lockConformance } from '../../../../test/support/lock/lock-conformance.ts'
 import { sqliteLocks } from './engine.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'headrace-test-lock-'))

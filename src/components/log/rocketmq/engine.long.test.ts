@@ -19,7 +19,7 @@ import { accept, command, defineApp } from '../../../entries/index.ts'
 import { injectAtEveryStep, type Fault } from '../../../../test/support/every-step.ts'
 import { type RocketmqServer, startRocketmq, startRocketmqProxy } from '../../../../test/support/dev-servers/servers.ts'
 import { pause } from '../../../std/async/backoff.ts'
-import { TcpProxy } from '../../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../../test/support/tcp-proxy.ts'
 import type { LogEntry, LogReader } from '../contract.ts'
 import { rocketmqLog } from './engine.ts'
 import {

@@ -15,7 +15,7 @@ import { newDatabase } from '../../../../test/support/shared-servers.ts'
 import type { NodeStatus } from '../../../link/contract.ts'
 import { pause } from '../../../std/async/backoff.ts'
 import { type RocketmqServer, serverMissing, startRocketmq } from '../../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../../test/support/tcp-proxy.ts'
 import type { LogEvent } from '../contract.ts'
 import {
   byCounter,

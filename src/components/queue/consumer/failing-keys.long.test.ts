@@ -14,7 +14,7 @@ import { sqliteQueue } from '../sqlite/engine.ts'
 import { createQueue, type Delivery, type Queue } from '../index.ts'
 import { createRandom } from '../../../std/random.ts'
 import { newDatabase, newVirtualHost } from '../../../../test/support/shared-servers.ts'
-import { testSeed as seed } from '../../../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../../../test/support/random-seed.ts'
 import { serverMissing } from '../../../../test/support/dev-servers/servers.ts'
 
 const again = `HEADRACE_SEED=${seed} npx vitest run src/components/queue/consumer/failing-keys.long.test.ts`

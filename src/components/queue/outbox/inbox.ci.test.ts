@@ -7,7 +7,7 @@ import { mysql } from '../../../databases/mysql/database.ts'
 import { serverMissing } from '../../../../test/support/dev-servers/servers.ts'
 import { type Coordinator, createCoordinator } from '../../transaction/index.ts'
 import { inboxSchema, outboxSchema } from '../index.ts'
-import { inboxConformance } from '../../../deprecated/testing/inbox-conformance.ts'
+import { inboxConformance } from '../../../../test/support/queue/inbox-conformance.ts'
 import { sqliteQueue } from '../sqlite/engine.ts'
 
 const missing = serverMissing('mariadb')

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { type Server, serverMissing, startPostgres } from '../../../../test/support/dev-servers/servers.ts'
 import { type NewMessage, type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } from '../contract.ts'
-import { TcpProxy } from '../../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../../test/support/tcp-proxy.ts'
 import { createQueue } from '../index.ts'
 import { postgresQueue } from './engine.ts'
 

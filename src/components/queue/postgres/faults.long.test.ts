@@ -7,9 +7,9 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { createQueue, type Queue } from '../index.ts'
 import { createRandom } from '../../../std/random.ts'
 import { type Server, serverMissing, startPostgres } from '../../../../test/support/dev-servers/servers.ts'
-import { TcpProxy } from '../../../deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../../../test/support/tcp-proxy.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../../test/crash/disk.ts'
-import { testSeed } from '../../../deprecated/testing/random-seed.ts'
+import { testSeed } from '../../../../test/support/random-seed.ts'
 
 const missing = serverMissing('postgres')
 const noDisk = whyNoSmallDisk()

@@ -1,7 +1,7 @@
 import pg from 'pg'
 import { afterAll, beforeAll, describe, it } from 'vitest'
 import { createQueue, inboxSchema, outboxSchema, type Transact } from '../index.ts'
-import { inboxConformance } from '../../../deprecated/testing/inbox-conformance.ts'
+import { inboxConformance } from '../../../../test/support/queue/inbox-conformance.ts'
 import { newDatabase } from '../../../../test/support/shared-servers.ts'
 import { type Server, serverMissing, startPostgres } from '../../../../test/support/dev-servers/servers.ts'
 import { type Coordinator, createCoordinator } from '../../transaction/index.ts'

@@ -11,7 +11,7 @@ import { VirtualClock } from '../../../../test/support/virtual-clock.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { type MemoryCall, type MemoryFault, MemoryParticipant, MemoryStore } from '../../../entries/memory.ts'
 import { createRandom, type Random } from '../../../std/random.ts'
-import { testSeed as seed } from '../../../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../../../test/support/random-seed.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
 

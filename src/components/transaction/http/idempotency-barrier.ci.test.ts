@@ -17,7 +17,7 @@ import { writeHandle } from '../../../databases/sqlite/database-handles.ts'
 import { DatabaseMethods } from '../../../databases/sqlite/methods/database-methods.ts'
 import { createRandom } from '../../../std/random.ts'
 import { newDatabase } from '../../../../test/support/shared-servers.ts'
-import { testSeed as seed } from '../../../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../../../test/support/random-seed.ts'
 import { serverMissing } from '../../../../test/support/dev-servers/servers.ts'
 import {
   type BranchCall,

@@ -17,7 +17,7 @@ import { afterAll, describe, expect, test } from 'vitest'
 import { sqliteSagaLog } from '../../../entries/sqlite.ts'
 import { type SagaCrashPointName, sagaCrashPointNames } from '../../../std/crash-point.ts'
 import { createRandom } from '../../../std/random.ts'
-import { testSeed as seed } from '../../../deprecated/testing/random-seed.ts'
+import { testSeed as seed } from '../../../../test/support/random-seed.ts'
 
 interface WorkerOutput {
   readonly started: string[]

@@ -9,7 +9,7 @@ import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../../test/cr
 import { sqlite } from '../../../databases/sqlite/database.ts'
 import type { Home } from '../../contract.ts'
 import { commitOf, entryOf } from '../../../../test/support/home/harness.ts'
-import { codeOf } from '../../../deprecated/testing/assertions.ts'
+import { codeOf } from '../../../../test/support/assertions.ts'
 import { copyApp } from './backup.ts'
 import { bytesIn, copyAsIfKilled, newFolder, openOn, put, rowsIn, tamper } from '../../../../test/support/home/sqlite/homes.ts'
 import { lockHome, acquireSharedLock } from '../lock.ts'

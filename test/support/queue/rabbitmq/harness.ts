@@ -3,7 +3,7 @@
  * cut their connections.
  */
 import { rabbitmqQueue, rabbitmqQueueCapabilities } from '../../../../src/entries/rabbitmq.ts'
-import { TcpProxy } from '../../../../src/deprecated/testing/tcp-proxy.ts'
+import { TcpProxy } from '../../tcp-proxy.ts'
 import type { QueueHarness } from '../conformance.ts'
 import type { QueueEngine } from '../../../../src/components/queue/contract.ts'
 

@@ -1,5 +1,5 @@
 import { describe, it } from 'vitest'
-import { sagaLogConformance } from '../../../../deprecated/testing/saga-log-conformance.ts'
+import { sagaLogConformance } from '../../../../../test/support/transaction/saga-log-conformance.ts'
 import { MemorySagaStore, memorySagaLog } from './memory.ts'
 
 const store = new MemorySagaStore()

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from '@photostructure/sqlite'
 import { afterAll, describe, expect, it } from 'vitest'
 import { pause } from '../../../../std/async/backoff.ts'
-import { sagaLogConformance } from '../../../../deprecated/testing/saga-log-conformance.ts'
+import { sagaLogConformance } from '../../../../../test/support/transaction/saga-log-conformance.ts'
 import { sqliteSagaLog } from './sqlite.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'headrace-test-saga-'))

@@ -5,13 +5,13 @@
  *   lockConformance({ describe, it }, 'redis', { open, crash })
  */
 import assert from 'node:assert/strict'
-import { HeadraceError } from '../../std/errors/errors.ts'
-import { timedOut, withTimeout } from '../../std/async/timeout.ts'
-import { type LockAnswer, type LockEngine, type LockRequest, readWriteLimit } from '../../components/lock/contract.ts'
-import { createLocks, type Locks } from '../../components/lock/locks.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
-import { createRandom } from '../../std/random.ts'
-import { testSeed as seed } from './random-seed.ts'
+import { HeadraceError } from '../../../src/std/errors/errors.ts'
+import { timedOut, withTimeout } from '../../../src/std/async/timeout.ts'
+import { type LockAnswer, type LockEngine, type LockRequest, readWriteLimit } from '../../../src/components/lock/contract.ts'
+import { createLocks, type Locks } from '../../../src/components/lock/locks.ts'
+import { type Deferred, deferred } from '../../../src/std/async/deferred.ts'
+import { createRandom } from '../../../src/std/random.ts'
+import { testSeed as seed } from '../random-seed.ts'
 
 export interface LockHarness {
   /** Opens another client on the same set of locks, as another process would. The test suite closes the client. */

@@ -3,17 +3,17 @@
  * contains the inbox tables, the outbox tables, and a table `ledger (id text primary key, n integer)`.
  */
 import assert from 'node:assert/strict'
-import { HeadraceError } from '../../std/errors/errors.ts'
-import { type QueueEngine, sharedPartition } from '../../components/queue/contract.ts'
-import { createInbox, type InboxEngine, type Transact } from '../../components/queue/outbox/inbox.ts'
-import { jobHeader } from '../../components/queue/reused-message-ids.ts'
-import type { Delivery } from '../../components/queue/message.ts'
-import { addToOutbox, startOutboxRelay } from '../../components/queue/outbox/outbox.ts'
-import { createQueue } from '../../components/queue/queue.ts'
-import { deferred } from '../../std/async/deferred.ts'
-import { timedOut, withTimeout } from '../../std/async/timeout.ts'
-import { waitMs, until } from './assertions.ts'
-import type { TestRunner } from './lock-conformance.ts'
+import { HeadraceError } from '../../../src/std/errors/errors.ts'
+import { type QueueEngine, sharedPartition } from '../../../src/components/queue/contract.ts'
+import { createInbox, type InboxEngine, type Transact } from '../../../src/components/queue/outbox/inbox.ts'
+import { jobHeader } from '../../../src/components/queue/reused-message-ids.ts'
+import type { Delivery } from '../../../src/components/queue/message.ts'
+import { addToOutbox, startOutboxRelay } from '../../../src/components/queue/outbox/outbox.ts'
+import { createQueue } from '../../../src/components/queue/queue.ts'
+import { deferred } from '../../../src/std/async/deferred.ts'
+import { timedOut, withTimeout } from '../../../src/std/async/timeout.ts'
+import { waitMs, until } from '../assertions.ts'
+import type { TestRunner } from '../lock/lock-conformance.ts'
 
 export interface InboxHarness {
   readonly engine: InboxEngine

@@ -1,5 +1,5 @@
 /** Generates synthetic request traces for cache tests and benchmarks. Each request is represented by the number of the requested key. */
-import { createRandom } from '../../std/random.ts'
+import { createRandom } from '../../../src/std/random.ts'
 
 /** Returns a trace with a Zipf distribution: key i is requested with a weight of 1 / (i + 1)^exponent. */
 export function zipf(seed: number, keys: number, exponent: number, requests: number): Uint32Array {

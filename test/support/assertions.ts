@@ -1,8 +1,8 @@
 /** Assertions that the released conformance suites share with Headrace's own tests. They need no test runner. */
 import assert from 'node:assert/strict'
-import { pause } from '../../std/async/backoff.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
-import { errorMessage } from '../../std/errors/thrown-values.ts'
+import { pause } from '../../src/std/async/backoff.ts'
+import { HeadraceError } from '../../src/std/errors/errors.ts'
+import { errorMessage } from '../../src/std/errors/thrown-values.ts'
 
 /** How long a test waits for an expected event. This limit only ends a failing test. */
 export const waitMs = 60_000

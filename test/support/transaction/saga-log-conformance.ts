@@ -7,10 +7,10 @@
  * Every test uses unique ids, names and owners, so all tests can share one log.
  */
 import assert from 'node:assert/strict'
-import type { NewRun, SagaLog, StoredRun } from '../../components/transaction/orchestrator/log-contract.ts'
-import { createRandom } from '../../std/random.ts'
-import { codeOf } from './assertions.ts'
-import { testSeed as seed } from './random-seed.ts'
+import type { NewRun, SagaLog, StoredRun } from '../../../src/components/transaction/orchestrator/log-contract.ts'
+import { createRandom } from '../../../src/std/random.ts'
+import { codeOf } from '../assertions.ts'
+import { testSeed as seed } from '../random-seed.ts'
 
 export interface SagaLogHarness {
   /** Opens another client of the same saga log. The test suite closes the client. */
