@@ -1,4 +1,4 @@
-/** Measures orders for one product on a SQLite file, and with them the edge's fast path and `headrace/client`. */
+/** Measures orders for one product on a SQLite file, and with them `headrace/client`. */
 import { randomUUID } from 'node:crypto'
 import { clientOf, closedLoop } from './driver/loops.ts'
 import { runWrk, steady } from './driver/wrk.ts'
@@ -37,15 +37,6 @@ const orders = group({
   ],
 })
 
-const fastPath = group({
-  async open(context) {
-    const fast = await startNode(context, storeInSqlite(context, shop))
-    const plain = await startNode(context, storeInSqlite(context, shop), { environment: { HEADRACE_NO_FAST_PATH: '1' } })
-    return { fast: steady(fast, hot, 256), plain: steady(plain, hot, 256) }
-  },
-  report: ({ ratio }) => [[header, ['orders over 256 connections, relative to `--no-fast-path`', ratio('fast', 'plain')]]],
-})
-
 const client = group({
   async open(context) {
     const node = await startNode(context, storeInSqlite(context, shop))
@@ -59,7 +50,12 @@ const client = group({
       verified(node.store, ({ quick }) => closedLoop(quick ? 200 : 8_000, 64, (number) => send(orderOf(number))))
     return { client: ordering(clientOf([node])), fetch: ordering(withFetch) }
   },
-  report: ({ ratio }) => [[header, ['`headrace/client` with 64 callers, relative to `fetch`', ratio('client', 'fetch')]]],
+  report: ({ ratio }) => [
+    [
+      ['the client', 'result'],
+      ['`headrace/client` with 64 callers, relative to `fetch`', ratio('client', 'fetch')],
+    ],
+  ],
 })
 
-export default { libraries: ['fastify', '@photostructure/sqlite'], groups: { orders, 'fast-path': fastPath, client } } satisfies Bench
+export default { libraries: ['fastify', '@photostructure/sqlite'], groups: { orders, client } } satisfies Bench

@@ -40,7 +40,6 @@ const realCases: readonly Case[] = [
     name: 'the first app of the README > returns the documented responses in TypeScript and JavaScript, and the console, the demo and each component also run',
   },
   { file: 'test/docs/tutorial.long.test.ts', name: 'the tutorial leads from the first command to a redriven payment' },
-  { file: 'test/http/fast-path/all.long.test.ts', name: 'commands' },
 ]
 
 export const ciCases: readonly Case[] = [...Object.values(guaranteeCases).flat(), ...pinnedCases, ...realCases]

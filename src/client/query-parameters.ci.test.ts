@@ -5,7 +5,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
-import { serveWithFastPath } from '../edge/server/serve.ts'
+import { serve } from '../edge/server/serve.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { defineApp, query } from '../entries/index.ts'
 import { createClient, type Fetch } from './index.ts'
@@ -28,7 +28,7 @@ async function open(fetch?: Fetch) {
     }),
   ]
   const app = defineApp({ name: 'echo', commands: [], queries, dataDir: temporaryFolder() })
-  const server = await serveWithFastPath(app, { port: 0, logLevel: 'silent' })
+  const server = await serve(app, { port: 0, logLevel: 'silent' })
   afterTest(() => server.close())
   return { app, url: server.url, any: queries[0] as ReturnType<typeof echo>, remote: createClient({ urls: server.url, fetch }).query }
 }

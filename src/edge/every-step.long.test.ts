@@ -11,7 +11,7 @@ import type { App } from '../process/app-contract.ts'
 import { pause } from '../std/async/backoff.ts'
 import { injectAtEveryStep, type Scenario } from '../../test/support/every-step.ts'
 import { headrace } from './plugin.ts'
-import { serve, serveWithFastPath } from './server/serve.ts'
+import { serve } from './server/serve.ts'
 
 interface TestServer {
   readonly url: string
@@ -20,7 +20,6 @@ interface TestServer {
 
 const servers: Record<string, (app: App) => Promise<TestServer>> = {
   'serve': (app) => serve(app, { port: 0, logLevel: 'silent' }),
-  'the fast path': (app) => serveWithFastPath(app, { port: 0, logLevel: 'silent' }),
   'the plugin': async (app) => {
     await app.start()
     const server = createFastify()

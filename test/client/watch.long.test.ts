@@ -8,7 +8,7 @@ import { z } from 'zod'
 import { type ClientError, createClient, watch } from '../../src/client/index.ts'
 import { serverMissing } from '../../src/tools/dev-servers/binaries.ts'
 import type { CreateServerOptions } from '../../src/edge/index.ts'
-import { serve, serveWithFastPath } from '../../src/edge/server/serve.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 import { accept, command, defineApp, query } from '../../src/entries/index.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
@@ -46,9 +46,7 @@ async function startBoard(options: CreateServerOptions = {}) {
         check: ({ headers }) => (state.tokens.includes(headers['authorization'] ?? '') ? { tenant: 'all' } : null),
       },
     })
-    // The fast path bypasses hooks, so a request on a new connection would not get their headers.
-    const serveApp = options.register === undefined ? serveWithFastPath : serve
-    const server = await serveApp(app, { port, logLevel: 'silent', ...options })
+    const server = await serve(app, { port, logLevel: 'silent', ...options })
     afterTest(() => server.close())
     return server
   }

@@ -16,7 +16,7 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { withMembers, withLink } from './wrapped-app.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 const key = { 'idempotency-key': 'k1' }
 

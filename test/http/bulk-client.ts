@@ -5,7 +5,7 @@ import type { CreateServerOptions } from '../../src/edge/index.ts'
 import { type TestResponse, call, shop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { withLink } from './wrapped-app.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 export const ndjson = { 'content-type': 'application/x-ndjson' }
 

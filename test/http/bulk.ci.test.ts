@@ -6,7 +6,7 @@ import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
 import { delayPersistNotice } from './wrapped-app.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 describe('a bulk request', () => {
   test('gets one response line per command, in order, with the outcomes that single requests would get', async () => {

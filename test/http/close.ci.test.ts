@@ -11,7 +11,7 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 const key = { 'idempotency-key': 'k1' }
 

@@ -4,7 +4,7 @@ import { blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { delayPersistNotice } from './wrapped-app.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 describe('the outcome of a command', () => {
   test('has status 200 if the command was committed, and its write is visible to queries', async () => {

@@ -18,7 +18,7 @@ import {
 import type { CreateServerOptions, RunningServer } from '../../src/edge/index.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 import { afterTest, Gates, temporaryFolder } from '../support/apps.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 const stockSchema = `create table if not exists stock (sku text primary key, left integer not null check (left >= 0));
 create table if not exists sale (sku text not null, id text not null, number integer not null, primary key (sku, id));`

@@ -1,7 +1,7 @@
 /** Tests internal queries and the rejections of queries in one process. `test/watch/nodes.long.test.ts` covers processes and nodes. */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { serve, serveWithFastPath } from '../../src/edge/server/serve.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 import { type App, defineApp, type HeadraceError, query, reject } from '../../src/entries/index.ts'
 import { afterTest, codeOf, collectEvents, errorOf, Gates, startForTest, temporaryFolder } from '../support/apps.ts'
 import { guardedApp } from '../watch/guarded.ts'
@@ -13,12 +13,9 @@ async function started(options: Parameters<typeof guardedApp>[0] = {}) {
   return guarded
 }
 
-test.each([
-  ['Fastify', serve],
-  ['the fast path', serveWithFastPath],
-])('through %s, clients get rejections, and cannot reach an internal query, also while the app watches it', async (_, listen) => {
+test('over HTTP, clients get rejections, and cannot reach an internal query, also while the app watches it', async () => {
   const { app, secret, set } = await started()
-  const server = await listen(app, { port: 0, logLevel: 'silent' })
+  const server = await serve(app, { port: 0, logLevel: 'silent' })
   afterTest(() => server.close())
   await expectGuarded(server.url)
   await set('a', 1)

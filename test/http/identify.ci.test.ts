@@ -15,7 +15,7 @@ import { deferred } from '../../src/std/async/deferred.ts'
 import { type TestResponse, call, post } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 const user = z.object({ id: z.string(), admin: z.boolean().default(false) })
 

@@ -6,7 +6,7 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 import { listeningUrl, memoryLog } from './memory-log.ts'
 import { withMembers } from './wrapped-app.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 describe('a query', () => {
   test('reads its input from the query string, and reads a repeated parameter as an array', async () => {

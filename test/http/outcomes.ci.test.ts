@@ -9,7 +9,7 @@ import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { type ShopOptions, type TestResponse, blockEcho, call, post, shop, startShop } from './fixture.ts'
 import { type RawClient, rawClient } from './raw.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 import { withLink, withMembers } from './wrapped-app.ts'
 
 const events = { accept: 'text/event-stream' }

@@ -14,7 +14,7 @@ import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { call, post, shop } from './fixture.ts'
 import { chunk, postHead, rawClient } from './raw.ts'
-import { serve } from './path-selection.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 const identify: IdentifyOptions = {
   headers: ['x-user'],

@@ -10,14 +10,14 @@ import { describe, expect, test, vi } from 'vitest'
 import { createClient, watch } from '../../src/client/index.ts'
 import { type CreateServerOptions, headrace, isAccessCheck } from '../../src/edge/index.ts'
 import { toServedApp } from '../../src/edge/server/app-adapter.ts'
-import { serveWithFastPath } from '../../src/edge/server/serve.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { afterTest, Gates, startForTest, temporaryFolder } from '../support/apps.ts'
 import { type ScoresOptions, scoresApp } from '../watch/scores.ts'
 import { openShared, openStream, ticketFor } from '../watch/streams.ts'
 import { call, post } from './fixture.ts'
-import { serve } from './path-selection.ts'
+import { rawClient } from './raw.ts'
+import { serve } from '../../src/edge/server/serve.ts'
 
 const poll = <T>(read: () => T) => expect.poll(read, { interval: 5, timeout: 20_000 })
 const headers = { accept: 'text/event-stream' }
@@ -288,13 +288,30 @@ test('a stream inside Fastify works over HTTP/2, and has the headers that hooks 
   expect(new Set(hosts).size).toBe(1)
 })
 
+test('a stream works over HTTP/1.0, and passes through a middleware that has replaced write', async () => {
+  const written: string[] = []
+  const register = (fastify: FastifyInstance): void => {
+    fastify.addHook('onRequest', async ({ headers }, { raw }) => {
+      if (headers['wrapped'] === undefined) return
+      const write = raw.write.bind(raw)
+      raw.write = (bytes) => written.push(String(bytes)) > 0 && write(bytes)
+    })
+  }
+  const { url, add } = await served({}, { register })
+  const wrapped = await openStream(url, 'a', { wrapped: 'yes' })
+  const old = await rawClient(url)
+  old.send('GET /queries/score.get?name=a HTTP/1.0\r\nAccept: text/event-stream\r\n\r\n')
+  await old.until(/"points":0/)
+  await add('a')
+  await old.until(/\r\n\r\nretry: \d+\n\n(?:id: .+\ndata: .+\n\n){2}$/)
+  await poll(() => wrapped.points).toEqual([0, 1])
+  expect(written.join('')).toContain('"points":1')
+})
+
 describe('a shared stream', () => {
-  test.each([
-    ['Fastify', serve],
-    ['the fast path', serveWithFastPath],
-  ])('carries the watches of a client through %s, and a refusal ends only its watch', async (_, serveApp) => {
+  test('carries the watches of a client, and a refusal ends only its watch', async () => {
     const { app, add, loads } = scoresApp({ dataDir: temporaryFolder() })
-    const server = await serveApp(app, { port: 0, logLevel: 'silent' })
+    const server = await serve(app, { port: 0, logLevel: 'silent' })
     afterTest(() => server.close())
     const streams: { url: string; signal: AbortSignal | null }[] = []
     const client = createClient({

@@ -13,21 +13,20 @@ import { isName } from '../../app/command.ts'
 import type { Sender } from '../../app/identify-caller.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Edge } from '../edge.ts'
-import type { NamedRequest, Reply } from '../routes/request-reply-types.ts'
+import type { NamedRequest } from '../routes/named-request-type.ts'
 import { ndjsonMediaType } from '../bulk/bulk-body.ts'
 import { paceRefusal } from './refusal-pacer.ts'
 
-type CommandRequest = FastifyRequest<{ Params: { name: string } }>
-type Send = (edge: Edge, request: NamedRequest, reply: Reply, sender: Sender) => void
+type Send = (edge: Edge, request: NamedRequest, reply: FastifyReply, sender: Sender) => void
 
 const senderKey = Symbol('headrace.sender')
-type AuthenticatedRequest = CommandRequest & { [senderKey]: Sender | null }
+type AuthenticatedRequest = NamedRequest & { [senderKey]: Sender | null }
 
 /**
  * Skips the authentication for a `knownSender`. Sends errors as the response, but throws a synchronous error from
  * outside Headrace.
  */
-export function authenticate(edge: Edge, request: NamedRequest, reply: Reply, send: Send, knownSender: Sender | null = null): void {
+function authenticate(edge: Edge, request: NamedRequest, reply: FastifyReply, send: Send, knownSender: Sender | null): void {
   try {
     const sender = knownSender ?? identifySender(edge, request)
     if (sender instanceof Promise) sender.then((found) => send(edge, request, reply, found)).catch((error: Error) => refuse(reply, error))
@@ -38,12 +37,12 @@ export function authenticate(edge: Edge, request: NamedRequest, reply: Reply, se
   }
 }
 
-function refuse(reply: Reply, error: Error): void {
+function refuse(reply: FastifyReply, error: Error): void {
   paceRefusal(error, () => reply.send(error))
 }
 
 export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {
-  const handler = (request: CommandRequest, reply: FastifyReply): void =>
+  const handler = (request: NamedRequest, reply: FastifyReply): void =>
     authenticate(edge, request, reply, send, (request as AuthenticatedRequest)[senderKey])
   fastify.decorateRequest(senderKey, null)
   let isWrapped: boolean | undefined

@@ -8,10 +8,10 @@
  * Refusals are not cached, because a refused user may log in a moment later.
  */
 import type { IncomingHttpHeaders } from 'node:http'
+import type { FastifyRequest } from 'fastify'
 import type { Link } from '../../link/contract.ts'
 import type { IdentityRule, Sender } from '../../app/identify-caller.ts'
 import { digestOf } from '../../std/hash.ts'
-import type { Request } from '../routes/request-reply-types.ts'
 
 /** Includes lookups in flight. The oldest entry is evicted first. */
 const entriesMax = 20_000
@@ -39,7 +39,7 @@ export class IdentityCache {
    * Returns a promise only if the app has to be called. Throws 'not-ready'. Rejects with 'caller-unknown',
    * 'caller-refused', 'identify-failed' or 'overloaded'. `ageMsMax` limits the age of a cached identity.
    */
-  identify(request: Request, ageMsMax = Number.POSITIVE_INFINITY): Sender | Promise<Sender> {
+  identify(request: FastifyRequest, ageMsMax = Number.POSITIVE_INFINITY): Sender | Promise<Sender> {
     const rule = this.#link.identity
     if (rule === null) return anonymous
     const { headers } = request.raw

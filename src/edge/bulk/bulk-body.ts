@@ -1,8 +1,8 @@
-/** The body of a bulk request. The body is either still streaming in, or arrived complete together with the request headers. */
+/** The body of a bulk request, which is read while it streams in. */
 import type { IncomingMessage } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Readable } from 'node:stream'
-import type { Reply } from '../routes/request-reply-types.ts'
+import type { FastifyReply } from 'fastify'
 import { lingeringClose } from '../server/lingering-close.ts'
 
 export const ndjsonMediaType = 'application/x-ndjson'
@@ -14,41 +14,33 @@ interface BulkBodyReader {
   readonly isEvicted: boolean
 }
 
-export abstract class BulkBody {
-  /** Returns null if no bytes are available at the moment. */
-  abstract read(): Buffer | null
-  /** 'read' after all bytes have been read, or 'broken' if the client disconnected before that. */
-  abstract readonly state: 'open' | 'read' | 'broken'
-  open(_reader: BulkBodyReader, _reply: Reply): void {}
-  close(): void {}
-}
-
-export class StreamingBulkBody extends BulkBody {
+export class BulkBody {
   readonly #stream: Readable
   readonly #message: IncomingMessage
   readonly #bulkSockets: WeakSet<Socket>
 
   /** `stream` is the same object as `message`, unless a Fastify hook has replaced the body stream. */
   constructor(stream: Readable, message: IncomingMessage, bulkSockets: WeakSet<Socket>) {
-    super()
     this.#stream = stream
     this.#message = message
     this.#bulkSockets = bulkSockets
   }
 
+  /** Returns null if no bytes are available at the moment. */
   read(): Buffer | null {
     return this.#stream.read() as Buffer | null
   }
 
-  get state(): BulkBody['state'] {
+  /** 'read' after all bytes have been read, or 'broken' if the client disconnected before that. */
+  get state(): 'open' | 'read' | 'broken' {
     return this.#stream.readableEnded ? 'read' : this.#stream.destroyed ? 'broken' : 'open'
   }
 
-  override open(reader: BulkBodyReader, reply: Reply): void {
+  open(reader: BulkBodyReader, reply: FastifyReply): void {
     const message = this.#message
     this.#bulkSockets.add(message.socket)
     for (const event of ['readable', 'end', 'close', 'error']) this.#stream.on(event, () => reader.wake())
-    reply.raw?.once('finish', () => {
+    reply.raw.once('finish', () => {
       // If the response finishes before the request is complete, the rest of the request will never be read, so close the
       // connection. A request from Fastify's `inject` has no connection, and never sets `complete`.
       if (message.complete !== false) return
@@ -57,25 +49,7 @@ export class StreamingBulkBody extends BulkBody {
     })
   }
 
-  override close(): void {
+  close(): void {
     if (this.#message.complete) this.#bulkSockets.delete(this.#message.socket)
-  }
-}
-
-export class BufferedBulkBody extends BulkBody {
-  state: BulkBody['state'] = 'open'
-  readonly #bytes: Buffer
-  readonly #socket: Socket
-
-  constructor(bytes: Buffer, socket: Socket) {
-    super()
-    this.#bytes = bytes
-    this.#socket = socket
-  }
-
-  read(): Buffer | null {
-    if (this.state !== 'open') return null
-    this.state = this.#socket.destroyed ? 'broken' : 'read'
-    return this.#bytes
   }
 }

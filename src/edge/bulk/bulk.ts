@@ -24,6 +24,7 @@
  * wait for their outcomes.
  */
 import { Readable } from 'node:stream'
+import type { FastifyReply } from 'fastify'
 import type { Caller, Settled, Taken } from '../../link/contract.ts'
 import type { Sender } from '../../app/identify-caller.ts'
 import { deferred } from '../../std/async/deferred.ts'
@@ -39,7 +40,6 @@ import { Wakeup } from '../../std/async/wakeup.ts'
 import { pendingDocument } from '../routes/responses.ts'
 import type { Edge } from '../edge.ts'
 import { lineTooLongError, readLine } from './bulk-line.ts'
-import type { Reply } from '../routes/request-reply-types.ts'
 import type { Preference } from '../routes/headers.ts'
 import { type BulkBody, ndjsonMediaType } from './bulk-body.ts'
 import { FormatDetector } from './format-detector.ts'
@@ -59,7 +59,7 @@ const writeBytes = 64 * 1024
  * Starts a bulk response, and resolves once the first line has been accepted or refused. Rejects with 'stopping',
  * 'streams-full', 'overloaded', 'body-too-large' or 'body-not-json'.
  */
-export async function startBulkResponse(edge: Edge, body: BulkBody, reply: Reply, request: BulkRequest): Promise<Readable> {
+export async function startBulkResponse(edge: Edge, body: BulkBody, reply: FastifyReply, request: BulkRequest): Promise<Readable> {
   // The edge may have begun to shut down while this request was waiting for the app. It has then already told its open bulk
   // responses to finish, and a response that starts later would never be told.
   edge.refuseWhenDraining()
@@ -162,7 +162,7 @@ class BulkResponse extends Readable {
   #progressAt = performance.now()
   #stopReason: HeadraceError | undefined
 
-  constructor(edge: Edge, body: BulkBody, reply: Reply, request: BulkRequest) {
+  constructor(edge: Edge, body: BulkBody, reply: FastifyReply, request: BulkRequest) {
     super({ highWaterMark: writeBytes })
     this.#edge = edge
     this.#body = body

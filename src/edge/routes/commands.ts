@@ -8,6 +8,7 @@
  *
  * Every write passes through this code, so it is minimal: a request needs one callback object and no promise.
  */
+import type { FastifyReply } from 'fastify'
 import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
 import { type Caller, type CommandAddress, leave, type Settled, type Taken } from '../../link/contract.ts'
 import type { Sender } from '../../app/identify-caller.ts'
@@ -19,7 +20,7 @@ import { startBulkResponse } from '../bulk/bulk.ts'
 import { bodyText } from '../../std/json/json-body.ts'
 import { limitCodes, paceRefusal } from '../admission/refusal-pacer.ts'
 import type { Edge } from '../edge.ts'
-import type { NamedRequest, Reply } from './request-reply-types.ts'
+import type { NamedRequest } from './named-request-type.ts'
 import { type Preference, readIdempotencyKey, readPrefer } from './headers.ts'
 import { BulkBody } from '../bulk/bulk-body.ts'
 import { resolvePrefix } from './prefix.ts'
@@ -31,7 +32,7 @@ const expectedRefusalCodes: ReadonlySet<string> = new Set(['overloaded', 'queue-
 /** A waiting request polls whether its client is connected, because an event listener would add overhead to every request. */
 const connectedCheckMs = 250
 
-export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sender: Sender): void {
+export function postCommand(edge: Edge, request: NamedRequest, reply: FastifyReply, sender: Sender): void {
   const { headers } = request.raw
   const command = request.params.name
   const preference = readPrefer(headers['prefer'], edge.limits)
@@ -60,7 +61,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: Reply, sen
 
 class CommandResponder implements Caller {
   readonly #edge: Edge
-  readonly #reply: Reply
+  readonly #reply: FastifyReply
   readonly #address: CommandAddress
   readonly #preference: Preference
   #timer: NodeJS.Timeout | undefined
@@ -68,7 +69,7 @@ class CommandResponder implements Caller {
   #routingValue: string | undefined
   #hasResponded = false
 
-  constructor(edge: Edge, reply: Reply, address: CommandAddress, preference: Preference) {
+  constructor(edge: Edge, reply: FastifyReply, address: CommandAddress, preference: Preference) {
     this.#edge = edge
     this.#reply = reply
     this.#address = address

@@ -1,6 +1,6 @@
 /** What the event streams of outcomes and of live queries have in common (HTML Living Standard, 9.2). */
+import type { IncomingMessage } from 'node:http'
 import type { Problem } from './problem-document.ts'
-import type { Request } from './request-reply-types.ts'
 
 export const streamHeaders = {
   'content-type': 'text/event-stream; charset=utf-8',
@@ -8,8 +8,8 @@ export const streamHeaders = {
   'x-accel-buffering': 'no',
 }
 
-export function wantsEvents({ method, raw }: Pick<Request, 'method' | 'raw'>): boolean {
-  return method === 'GET' && raw.headers.accept?.toLowerCase().includes('text/event-stream') === true
+export function wantsEvents({ method, headers }: Pick<IncomingMessage, 'method' | 'headers'>): boolean {
+  return method === 'GET' && headers.accept?.toLowerCase().includes('text/event-stream') === true
 }
 
 /** Returns the last event of a stream, after which a browser reconnects in `retryMs` milliseconds. */

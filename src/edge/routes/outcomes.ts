@@ -41,7 +41,7 @@ export function getOutcome(edge: Edge) {
     const routingValue = textOf(request.query, 'routingValue')
     reply.header('cache-control', 'no-store').header('vary', 'accept')
     const isProbe = request.query['probe'] !== undefined
-    const asEvents = !isProbe && wantsEvents(request)
+    const asEvents = !isProbe && wantsEvents(request.raw)
     try {
       const { tenant } = await edge.identities.identify(request)
       refuseNamedTenant(headers['headrace-tenant'], edge.link)

@@ -8,12 +8,11 @@
  * identifies the entry.
  */
 import { STATUS_CODES } from 'node:http'
-import type { FastifyBaseLogger } from 'fastify'
+import type { FastifyBaseLogger, FastifyReply } from 'fastify'
 import { type ErrorCode, errorTable } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { textFieldOf } from '../../std/errors/thrown-values.ts'
 import { logError } from './error-log.ts'
-import type { Reply } from './request-reply-types.ts'
 
 /** A limit of `commands` commands per `seconds` seconds. `policy` is the name of the limit, such as `tenant` or `order.buy/key`. */
 interface RateLimit {
@@ -116,7 +115,7 @@ export function foreignProblem(error: { readonly statusCode: number; readonly me
   }
 }
 
-export function sendProblem(reply: Reply, problem: Problem): Reply {
+export function sendProblem(reply: FastifyReply, problem: Problem): FastifyReply {
   const { retryAfter, rateLimit } = problem
   if (retryAfter !== undefined) reply.header('retry-after', String(retryAfter))
   if (rateLimit !== undefined) {
@@ -131,7 +130,7 @@ export function sendProblem(reply: Reply, problem: Problem): Reply {
 }
 
 /** Lets the client's next request go to another node. HTTP/2 has no `Connection` header. */
-export function closeWhenStopping(reply: Reply, { code }: Problem): void {
+export function closeWhenStopping(reply: FastifyReply, { code }: Problem): void {
   if (code === 'stopping' && reply.request.raw.httpVersionMajor === 1) reply.header('connection', 'close')
 }
 

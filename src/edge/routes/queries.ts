@@ -1,13 +1,14 @@
 /** Handles GET /queries/:name?…. Runs a query, and takes its input from the URL parameters (see `query-input.ts`). */
+import type { FastifyReply } from 'fastify'
 import { jsonMediaType } from './responses.ts'
 import { rejectPaced } from '../admission/refusal-pacer.ts'
 import type { Edge } from '../edge.ts'
-import type { NamedRequest, Reply } from './request-reply-types.ts'
+import type { NamedRequest } from './named-request-type.ts'
 import { asHeadraceError } from './problem-document.ts'
 import { parseQueryInput } from './query-input.ts'
 
 export function getQuery(edge: Edge) {
-  return async (request: NamedRequest, reply: Reply): Promise<string> => {
+  return async (request: NamedRequest, reply: FastifyReply): Promise<string> => {
     try {
       const sender = await edge.identities.identify(request)
       const input = parseQueryInput(request.query as Record<string, unknown>, edge.jsonDepthMax)

@@ -1,6 +1,6 @@
 /** Builds the two kinds of response about a command: its outcome, or the notice that the command is still pending. */
+import type { FastifyReply } from 'fastify'
 import type { CommandAddress, Settled } from '../../link/contract.ts'
-import type { Reply } from './request-reply-types.ts'
 
 export const jsonMediaType = 'application/json; charset=utf-8'
 
@@ -13,7 +13,7 @@ export function outcomePath(prefix: string, { command, id, routingValue }: Pendi
 }
 
 /** Sets the status and headers for an outcome, and returns the stored outcome unchanged as the response body. */
-export function prepareOutcomeReply(reply: Reply, outcome: Settled, httpStatus: number): string {
+export function prepareOutcomeReply(reply: FastifyReply, outcome: Settled, httpStatus: number): string {
   reply.code(httpStatus).header('content-type', jsonMediaType).header('headrace-status', outcome.status)
   return outcome.body
 }
@@ -22,7 +22,7 @@ export function pendingDocument({ command, id, routingValue }: PendingCommand): 
   return JSON.stringify({ id, command, status: 'pending', routingValue })
 }
 
-export function preparePendingReply(reply: Reply, pending: PendingCommand): string {
+export function preparePendingReply(reply: FastifyReply, pending: PendingCommand): string {
   reply.code(202).header('content-type', jsonMediaType).header('headrace-status', 'pending')
   return pendingDocument(pending)
 }

@@ -14,9 +14,8 @@ import { takeOverResponse } from '../watch/event-output.ts'
 import { watchQuery } from '../watch/route.ts'
 import { wantsEvents } from './event-stream-format.ts'
 import { Edge } from '../edge.ts'
-import type { Reply, Request } from './request-reply-types.ts'
 import { getLivez, getMetrics, getReadyz } from './health.ts'
-import { StreamingBulkBody, ndjsonMediaType } from '../bulk/bulk-body.ts'
+import { BulkBody, ndjsonMediaType } from '../bulk/bulk-body.ts'
 import type { EdgeLimits } from '../options.ts'
 import { getOutcome } from './outcomes.ts'
 import { resolvePrefix, withServerVariables } from './prefix.ts'
@@ -62,7 +61,7 @@ export function registerRoutes(
   refuseOtherMethods(fastify, '/commands/:name', ['POST'])
   addGetRoute(fastify, '/outcomes/:command/*', withRequestCount(edge, getOutcome(edge)))
   const [runQuery, watch] = [withRequestCount(edge, getQuery(edge)), watchQuery(edge, fastify.server)]
-  const runOrWatch = (request: never, reply: FastifyReply) => (wantsEvents(request) ? watch : runQuery)(request, reply)
+  const runOrWatch = (request: never, reply: FastifyReply) => (wantsEvents(reply.request.raw) ? watch : runQuery)(request, reply)
   addGetRoute(fastify, '/queries/:name', runOrWatch, { onSend: takeOverResponse })
   if (callersOnly) return edge
   registerOperatorRoutes(fastify, edge, 'beside callers')
@@ -123,7 +122,7 @@ function addBodyParsers(fastify: FastifyInstance, edge: Edge, bulkSockets: WeakS
   fastify.addContentTypeParser(ndjsonMediaType, (request, stream, done) => {
     try {
       refuseEncoded(request)
-      done(null, new StreamingBulkBody(stream, request.raw, bulkSockets))
+      done(null, new BulkBody(stream, request.raw, bulkSockets))
     } catch (error) {
       done(error as Error)
     }
@@ -136,19 +135,19 @@ function refuseEncoded({ headers }: FastifyRequest): void {
     throw new HeadraceError('media-type-unsupported', 'Send the body without Content-Encoding: compressed bodies are not read.')
 }
 
-function handleKnownErrors(error: unknown, request: Request, reply: Reply): void {
+function handleKnownErrors(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
   // The client disconnected before the first byte of a streamed response. This is not a failure, and nobody is left to
   // respond to.
-  if (fieldOf(error, 'code') === 'ERR_STREAM_PREMATURE_CLOSE' && reply.raw?.req.socket.destroyed === true) return
+  if (fieldOf(error, 'code') === 'ERR_STREAM_PREMATURE_CLOSE' && reply.raw.req.socket.destroyed === true) return
   const known = knownError(error)
   // Rethrow errors from the hooks of the user's server, so that the user's error handler receives them.
   if (known === undefined) throw error
   const { method, url, log, server } = request
-  sendProblem(reply, reportProblem(known, log, 'a request failed', { method, url }, server?.log))
+  sendProblem(reply, reportProblem(known, log, 'a request failed', { method, url }, server.log))
 }
 
 /** For a server that Headrace created. An unknown error is treated as a bug, unless it carries a 4xx status. */
-export function handleAllErrors(error: unknown, request: Request, reply: Reply | FastifyReply): void {
+export function handleAllErrors(error: unknown, request: FastifyRequest, reply: FastifyReply): void {
   const statusCode = fieldOf(error, 'statusCode')
   if (knownError(error) === undefined && typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) {
     sendProblem(reply, foreignProblem({ statusCode, message: errorMessage(error) }))

@@ -66,10 +66,6 @@ export class ConnectionLimit implements LimitedServer {
     done(null, this.#admitted)
   }
 
-  isExcess(socket: Socket): boolean {
-    return this.#excess.has(socket)
-  }
-
   #tryAdmit(socket: Socket): boolean {
     if (this.#admitted >= this.maxConnections) return false
     this.#admitted += 1
@@ -101,7 +97,7 @@ export class ConnectionLimit implements LimitedServer {
 
 function refuse(request: IncomingMessage, response: ServerResponse): void {
   // An `EventSource` gives up after any status other than 200, so a watcher's refusal is a stream with one event.
-  const isWatcher = request.url?.startsWith('/queries/') === true && wantsEvents({ method: request.method ?? '', raw: request })
+  const isWatcher = request.url?.startsWith('/queries/') === true && wantsEvents(request)
   const [status, headers, text] = isWatcher
     ? [200, streamHeaders, problemEvent(problem, randomRetryMs())]
     : [problem.status, problemHeaders, problemText]

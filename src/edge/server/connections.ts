@@ -12,8 +12,6 @@ const sweepMs = 25
 const unreadMsMax = 2_000
 
 export class Connections {
-  /** Node's HTTP server does not know the fast path's idle connections, so they must be closed separately. */
-  fastPath: { closeIdle(): void } | null = null
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
   /** For each socket, the time when it was first seen with unsent response data, on the monotonic clock. */
@@ -31,9 +29,7 @@ export class Connections {
     // buffer. Override the method so that it waits for such responses.
     const closeIdle = server.closeIdleConnections.bind(server)
     server.closeIdleConnections = () => {
-      if (this.#isSending()) return
-      closeIdle()
-      this.fastPath?.closeIdle()
+      if (!this.#isSending()) closeIdle()
     }
   }
 

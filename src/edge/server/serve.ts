@@ -39,7 +39,6 @@ import { adminRoutes } from '../routes/admin.ts'
 import { handleAllErrors, refuseUnknownRoutes, registerRoutes } from '../routes/routes.ts'
 import type { ServedApp } from '../../process/served-app-contract.ts'
 import { type Servable, toServedApp } from './app-adapter.ts'
-import { FastPath } from '../fast-path/fast-path.ts'
 
 export interface CreateServerOptions extends ServerOptions {
   /** A pino logger or a compatible logger. Default: JSON lines on standard output, at the level `logLevel`. */
@@ -83,7 +82,6 @@ export interface RunningServer {
 interface BuiltServer {
   readonly served: ServedApp
   readonly connections: Connections
-  readonly connectionLimit: ConnectionLimit
   readonly fastify: FastifyInstance
   readonly options: ResolvedServerOptions
   readonly edge: Promise<Edge>
@@ -167,7 +165,7 @@ function build(
     registerConsoleBesideCallers(scope, registered, console, operations)
     edge.resolve(registered)
   })
-  return { served, connections, connectionLimit, fastify, options, edge: edge.promise }
+  return { served, connections, fastify, options, edge: edge.promise }
 }
 
 /**
@@ -184,37 +182,23 @@ function build(
  * app has failed or was stopped.
  */
 export function serve(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
-  return serveWith(app, options, { hasFastPath: false })
+  return serveWithAdmin(app, options)
 }
 
-/**
- * Like `serve`, but handles plain commands and queries on a fast path that bypasses Fastify, so no Fastify hook sees
- * them. `register` may add only Headrace's own routes, and no route may have a JSON Schema.
- */
-export function serveWithFastPath(app: Servable, options: ServeOptions = {}): Promise<RunningServer> {
-  return serveWith(app, options, { hasFastPath: true })
-}
-
-interface InternalOptions {
-  readonly hasFastPath: boolean
-  /** Serves /admin on the clients' port. */
-  readonly admin?: GuardOptions | undefined
-}
-
-/** Like `serve`, with the options that only `headrace start` sets. */
-export async function serveWith(
+/** Like `serve`. With `admin`, also serves /admin on the clients' port, as `headrace start` does. */
+export async function serveWithAdmin(
   app: Servable,
   { operations, ...serverOptions }: ServeOptions,
-  { hasFastPath, admin }: InternalOptions,
+  admin?: GuardOptions,
 ): Promise<RunningServer> {
   if (operations !== undefined) checkOperationsOptions(operations)
-  const built = build(app, serverOptions, operations, !hasFastPath)
+  // Only a user's routes can have a JSON Schema.
+  const built = build(app, serverOptions, operations, serverOptions.register !== undefined)
   const { fastify, served, options } = built
   if (admin !== undefined) fastify.register(adminRoutes, { ...admin, link: served.link, edge: built.edge, prefix: '/admin' })
   let operatorPort: OperatorPort | undefined
   try {
     await fastify.ready()
-    if (hasFastPath) built.connections.fastPath = new FastPath(fastify.server, await built.edge, options, built.connectionLimit)
     await served.load()
     if (operations !== undefined)
       operatorPort = await openOperatorPort(await built.edge, operations, {

@@ -1,9 +1,8 @@
 /** Writes events to a response. An output never queues events: its user writes only while `isWritable` is true. */
-import type { OutgoingHttpHeaders, ServerResponse } from 'node:http'
+import { type OutgoingHttpHeaders, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { FastifyReply, onSendHookHandler } from 'fastify'
 import { wantsEvents } from '../routes/event-stream-format.ts'
-import type { Reply } from '../routes/request-reply-types.ts'
 
 /** Events as bytes, which any number of outputs can share. */
 export interface Frame {
@@ -21,57 +20,17 @@ export function frameOf(text: string): Frame {
   return { chunk, bytes: chunk.subarray(head.length, -2) }
 }
 
-export interface EventOutput {
-  readonly isWritable: boolean
-  write(frame: Frame, prefix?: Frame): void
-  end(frame: Frame): void
-}
-
 /** Sends the head of the response. `onWritable` is called when the output can take the next frame. */
-export function openOutput(reply: Reply, onWritable: () => void): EventOutput {
-  if (reply.startChunked !== undefined) return new SocketOutput(reply.startChunked(), onWritable)
-  const output = new ResponseOutput(onWritable)
+export function openOutput(reply: FastifyReply, onWritable: () => void): EventOutput {
+  const output = new EventOutput(onWritable)
   opening.set(reply, output)
   reply.send('')
   return output
 }
 
-const noBytes = Buffer.alloc(0)
-
-/** The output of the fast path. A frame costs one system call and no copy. */
-class SocketOutput implements EventOutput {
-  readonly #socket: Socket
-  readonly #onWritable: () => void
-
-  constructor(socket: Socket, onWritable: () => void) {
-    this.#socket = socket
-    this.#onWritable = onWritable
-  }
-
-  get isWritable(): boolean {
-    return this.#socket.writableLength === 0 && this.#socket.writable
-  }
-
-  write({ chunk }: Frame, prefix?: Frame): void {
-    if (prefix !== undefined) {
-      this.#socket.cork()
-      this.#socket.write(prefix.chunk)
-    }
-    this.#socket.write(chunk)
-    if (prefix !== undefined) this.#socket.uncork()
-    // A socket emits 'drain' only after its buffer was full, so an empty write reports when the rest has been sent.
-    if (this.#socket.writableLength > 0) this.#socket.write(noBytes, this.#onWritable)
-  }
-
-  end({ chunk }: Frame): void {
-    this.#socket.write(Buffer.concat([chunk, Buffer.from('0\r\n\r\n')]))
-    this.#socket.destroySoon()
-  }
-}
-
-const opening = new WeakMap<Reply, ResponseOutput>()
+const opening = new WeakMap<FastifyReply, EventOutput>()
 /** The requests for a stream whose ordinary response has passed the `onSend` hooks. */
-const answered = new WeakSet<Reply>()
+const answered = new WeakSet<FastifyReply>()
 
 /**
  * Returns true if a hook has responded, or has set a status with which no stream can start. The response then ends
@@ -90,7 +49,7 @@ export function endIfRefused(reply: FastifyReply): boolean {
  * live query away from Fastify. A piped stream would double the memory of a watcher, and the server's timeouts would cut it.
  */
 export const takeOverResponse: onSendHookHandler = (request, reply, payload, done) => {
-  if (!wantsEvents(request)) return done()
+  if (!wantsEvents(request.raw)) return done()
   if (answered.has(reply) && (payload === undefined || reply.raw.headersSent)) return
   const output = opening.get(reply)
   if (!opening.delete(reply) || reply.statusCode !== 200) {
@@ -103,12 +62,21 @@ export const takeOverResponse: onSendHookHandler = (request, reply, payload, don
   output?.attach(reply.hijack().raw)
 }
 
-/** The output for Fastify, over any version of HTTP. */
-class ResponseOutput implements EventOutput {
+/**
+ * Returns the socket if chunks can be written straight to it. The response may instead use HTTP/1.0 or HTTP/2, wait behind
+ * another response, or have a `write` that a middleware has replaced.
+ */
+function socketForChunks(response: ServerResponse): Socket | null {
+  return response.chunkedEncoding && response.write === ServerResponse.prototype.write ? response.socket : null
+}
+
+export class EventOutput {
   isWritable = false
   readonly #onWritable: () => void
   /** The response, or the calls that wait for it while the server's hooks run. */
   #target: ServerResponse | (() => void)[] = []
+  /** A shared chunk costs one write to this socket. Through the response, watchers get a quarter of the results in the same time. */
+  #socket: Socket | null = null
 
   constructor(onWritable: () => void) {
     this.#onWritable = onWritable
@@ -116,15 +84,35 @@ class ResponseOutput implements EventOutput {
 
   attach(response: ServerResponse): void {
     const waiting = this.#target as (() => void)[]
-    this.#target = response.on('drain', this.#resume.bind(this))
+    const socket = socketForChunks(response)
+    const drained: NodeJS.EventEmitter = socket ?? response
+    drained.on('drain', this.#resume.bind(this))
+    this.#target = response
+    this.#socket = socket
+    if (socket !== null) {
+      // The head and the first chunks share one system call.
+      socket.cork()
+      process.nextTick(() => socket.uncork())
+      response.flushHeaders()
+    }
     for (const call of waiting) call()
     if (this.isWritable) this.#onWritable()
   }
 
   write(frame: Frame, prefix?: Frame): void {
-    if (prefix !== undefined) this.write(prefix)
-    if (Array.isArray(this.#target)) this.#target.push(() => this.write(frame))
-    else this.isWritable = !this.#target.writableEnded && this.#target.write(frame.bytes)
+    if (prefix !== undefined) {
+      this.#socket?.cork()
+      this.write(prefix)
+      this.write(frame)
+      this.#socket?.uncork()
+    } else if (Array.isArray(this.#target)) this.#target.push(() => this.write(frame))
+    else this.isWritable = !this.#target.writableEnded && this.#send(this.#target, frame)
+  }
+
+  /** Returns false if the next frame must wait for 'drain'. */
+  #send(response: ServerResponse, frame: Frame): boolean {
+    if (this.#socket === null) return response.write(frame.bytes)
+    return this.#socket.writable && this.#socket.write(frame.chunk)
   }
 
   end(frame: Frame): void {

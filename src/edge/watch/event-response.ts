@@ -2,11 +2,11 @@
  * What the stream of one watcher and a shared stream have in common: the head, the heartbeats, and the end.
  * A result is an event whose id is the digest of the result.
  */
+import type { FastifyReply } from 'fastify'
 import type { HeadraceError } from '../../std/errors/errors.ts'
 import type { Result } from '../../watch/contract.ts'
 import type { Subscriptions } from '../../watch/subscriptions.ts'
 import type { Problem } from '../routes/problem-document.ts'
-import type { Connection, Reply } from '../routes/request-reply-types.ts'
 import { type EventOutput, type Frame, frameOf, openOutput } from './event-output.ts'
 
 /** The clients of a node that stops reconnect at a random time within these bounds. */
@@ -31,10 +31,17 @@ export function resultFrame(result: Result): Frame {
   return frame
 }
 
+/** The socket or the response object that carries a stream. */
+export interface Connection {
+  on(event: 'close', listener: () => void): unknown
+  off(event: 'close', listener: () => void): unknown
+  destroy(): unknown
+}
+
 export interface ResponseHost {
   readonly subscriptions: Subscriptions
   readonly heartbeatMs: number
-  setHeaders(reply: Reply): Reply
+  setHeaders(reply: FastifyReply): FastifyReply
   problemOf(error: HeadraceError): Problem
 }
 
@@ -59,7 +66,7 @@ export abstract class EventResponse<Host extends ResponseHost> {
     return this.#output?.isWritable ?? true
   }
 
-  protected sendHead(reply: Reply, onWritable: () => void): void {
+  protected sendHead(reply: FastifyReply, onWritable: () => void): void {
     this.#output = openOutput(this.host.setHeaders(reply), onWritable)
     this.#heartbeatTimer = setTimeout(this.#sendHeartbeat.bind(this), this.host.heartbeatMs).unref()
     this.write(frameOf(`retry: ${randomRetryMs()}\n\n`))

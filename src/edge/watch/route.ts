@@ -1,5 +1,5 @@
 /**
- * Serves live queries through Fastify.
+ * Serves the route of live queries.
  *
  * The hooks of the enclosing server may be what grants access, and they run only once for each request. So each access
  * check passes a copy of the request to the server. The copy ends as soon as its caller is identified, and its response
@@ -15,6 +15,7 @@ import { detach } from '../../std/async/detach.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Edge } from '../edge.ts'
+import type { NamedRequest } from '../routes/named-request-type.ts'
 import { endIfRefused } from './event-output.ts'
 
 /** The maximum time that the hooks and `identify` may take for a copy. */
@@ -46,7 +47,7 @@ export function watchQuery(edge: Edge, server: Server) {
   // A timer starts the checks. They must inherit no `AsyncLocalStorage` from the request that has started that timer, or from each other.
   const identify = (request: FastifyRequest, target?: string): Promise<QueryMessage> =>
     context.runInAsyncScope(() => Promise.resolve().then(() => identifyThroughHooks(server, copyOf(request, target))))
-  return (request: FastifyRequest<{ Params: { name: string } }>, reply: FastifyReply): FastifyReply => {
+  return (request: NamedRequest, reply: FastifyReply): FastifyReply => {
     if (endIfRefused(reply)) return reply
     const check = checks.get(request.raw)
     if (check !== undefined) {

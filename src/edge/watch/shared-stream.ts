@@ -5,6 +5,7 @@
  * An entry is admitted like a request for its query's own URL, and must also have a ticket (see `watch/ticket.ts`). An
  * error ends only its entry. The response ends with its last entry.
  */
+import type { FastifyReply } from 'fastify'
 import type { QueryMessage } from '../../link/contract.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -13,9 +14,8 @@ import type { Subscription } from '../../watch/subscriptions.ts'
 import type { Stream } from '../admission/stream-slots.ts'
 import { problemEvent } from '../routes/event-stream-format.ts'
 import { asHeadraceError } from '../routes/problem-document.ts'
-import type { Connection, Reply } from '../routes/request-reply-types.ts'
 import { frameOf } from './event-output.ts'
-import { EventResponse, randomRetryMs, type ResponseHost, resultFrame } from './event-response.ts'
+import { type Connection, EventResponse, randomRetryMs, type ResponseHost, resultFrame } from './event-response.ts'
 
 /** No query can have this name. The path is that of a query, so that balancers treat the request as a watcher. */
 export const sharedName = '_shared'
@@ -89,7 +89,7 @@ export class SharedStream extends EventResponse<SharedHost> {
   /** The same for all entries, so that they return together. */
   readonly #retryMs = randomRetryMs()
 
-  constructor(host: SharedHost, entries: readonly RegExpExecArray[], reply: Reply, connection: Connection, check: CheckAccess) {
+  constructor(host: SharedHost, entries: readonly RegExpExecArray[], reply: FastifyReply, connection: Connection, check: CheckAccess) {
     super(host, connection)
     this.#entries = new Set(entries.map((entry, number) => new Entry(this, number, entry, check)))
     this.sendHead(reply, () => {

@@ -6,6 +6,7 @@
  *
  * The head of the response waits for the first result, so that a permanent refusal can have its HTTP status.
  */
+import type { FastifyReply } from 'fastify'
 import type { QueryMessage } from '../../link/contract.ts'
 import type { Sender } from '../../app/identify-caller.ts'
 import type { HeadraceError } from '../../std/errors/errors.ts'
@@ -14,13 +15,12 @@ import type { Result, Watcher } from '../../watch/contract.ts'
 import type { Subscription } from '../../watch/subscriptions.ts'
 import type { Stream } from '../admission/stream-slots.ts'
 import { problemEvent } from '../routes/event-stream-format.ts'
-import type { Connection, Reply } from '../routes/request-reply-types.ts'
 import { frameOf } from './event-output.ts'
-import { EventResponse, randomRetryMs, type ResponseHost, resultFrame } from './event-response.ts'
+import { type Connection, EventResponse, randomRetryMs, type ResponseHost, resultFrame } from './event-response.ts'
 
 export interface StreamHost extends ResponseHost {
   /** Responds to a request that gets no result. */
-  refuse(reply: Reply, error: HeadraceError): void
+  refuse(reply: FastifyReply, error: HeadraceError): void
   onClose(stream: WatchStream): void
 }
 
@@ -28,9 +28,9 @@ export class WatchStream extends EventResponse<StreamHost> implements Watcher, S
   readonly identify: () => Sender | Promise<Sender>
   readonly #subscription: Subscription
   /** Null once the head has been sent. The request can then be freed. */
-  #reply: Reply | null
+  #reply: FastifyReply | null
 
-  constructor(host: StreamHost, message: QueryMessage, reply: Reply, connection: Connection, identify: WatchStream['identify']) {
+  constructor(host: StreamHost, message: QueryMessage, reply: FastifyReply, connection: Connection, identify: WatchStream['identify']) {
     super(host, connection)
     this.identify = identify
     this.#reply = reply
@@ -42,7 +42,7 @@ export class WatchStream extends EventResponse<StreamHost> implements Watcher, S
   }
 
   /** Sends the head, and returns the digest of the result that the client already has. */
-  #open(reply: Reply): string {
+  #open(reply: FastifyReply): string {
     this.#reply = null
     this.sendHead(reply, this.#subscription.deliver.bind(this.#subscription))
     return singleValue(reply.request.raw.headers['last-event-id'] ?? '')

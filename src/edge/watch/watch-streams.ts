@@ -1,6 +1,5 @@
 /** Serves the live queries of one edge: admits watchers up to `watchersMax`, and refuses the others. */
-import { parse } from 'node:querystring'
-import type { FastifyBaseLogger } from 'fastify'
+import type { FastifyBaseLogger, FastifyReply, FastifyRequest } from 'fastify'
 import type { Registry } from 'prom-client'
 import type { QueryMessage, WatchRequest } from '../../link/contract.ts'
 import type { Sender } from '../../app/identify-caller.ts'
@@ -18,9 +17,9 @@ import type { LimitedServer } from '../server/connection-limit.ts'
 import type { EdgeLimits } from '../options.ts'
 import { asHeadraceError, type Problem, reportProblem, sendProblem } from '../routes/problem-document.ts'
 import { parseQueryInput } from '../routes/query-input.ts'
-import type { Connection, NamedRequest, Reply, Request } from '../routes/request-reply-types.ts'
+import type { NamedRequest } from '../routes/named-request-type.ts'
 import { problemEvent, streamHeaders } from '../routes/event-stream-format.ts'
-import { randomRetryMs } from './event-response.ts'
+import { type Connection, randomRetryMs } from './event-response.ts'
 import { parseEntries, type SharedHost, SharedStream, sharedName } from './shared-stream.ts'
 import { type StreamHost, WatchStream } from './watch-stream.ts'
 
@@ -32,7 +31,7 @@ const identifyWaitersMax = 2_000
 /** Without `no-store`, Chromium makes a second stream of the same URL wait for the cache entry of the first. */
 const headers = Object.entries({ ...streamHeaders, 'cache-control': 'no-store, no-cache, no-transform' })
 
-function withHeaders(reply: Reply): Reply {
+function withHeaders(reply: FastifyReply): FastifyReply {
   for (const [name, value] of headers) reply.header(name, value)
   return reply
 }
@@ -46,7 +45,7 @@ type Recheck = (target?: string) => Promise<QueryMessage>
  * A client's `fetch` may add another user's credentials to each request. This tells the client which watches may share a
  * stream. The first part stands for the caller, and the second for the credentials.
  */
-const callerIdOf = ({ raw }: Request, { tenant, caller }: Sender): string =>
+const callerIdOf = ({ raw }: FastifyRequest, { tenant, caller }: Sender): string =>
   `${digestOf(JSON.stringify([tenant, caller]))}.${digestOf(JSON.stringify([raw.headers.authorization, raw.headers.cookie]))}`
 
 export interface WatchStreamsDependencies {
@@ -89,26 +88,14 @@ export class WatchStreams implements StreamHost, SharedHost {
     return { query: request.params.name, ...sender, input }
   }
 
-  async #identify(request: Request): Promise<Sender> {
+  async #identify(request: FastifyRequest): Promise<Sender> {
     if (this.#identifying.waiting >= identifyWaitersMax) throw new HeadraceError('overloaded', 'Too many watchers are being identified.')
     return this.#identifying.use(async () => this.#dependencies.identities.identify(request, this.subscriptions.identityAgeMsMax))
   }
 
-  /** The `Recheck` of the fast path, which has no hooks and no prefix. */
-  #recheck(request: NamedRequest, target?: string): Promise<QueryMessage> {
-    if (target === undefined) return this.messageOf(request)
-    const [name = '', search = ''] = target.split(/\?(.*)/)
-    return this.messageOf({ ...request, url: `/queries/${target}`, params: { name }, query: parse(search) })
-  }
-
   /** Never rejects. */
-  async open(
-    request: NamedRequest,
-    reply: Reply,
-    connection: Connection,
-    recheck: Recheck = this.#recheck.bind(this, request),
-  ): Promise<void> {
-    const isGone = (): boolean => request.raw.socket?.destroyed === true || reply.raw?.writableEnded === true
+  async open(request: NamedRequest, reply: FastifyReply, connection: Connection, recheck: Recheck): Promise<void> {
+    const isGone = (): boolean => request.raw.socket?.destroyed === true || reply.raw.writableEnded
     try {
       if (request.params.name === sharedName) {
         if (!isGone()) new SharedStream(this, parseEntries(request.query as Record<string, unknown>), reply, connection, recheck)
@@ -161,7 +148,7 @@ export class WatchStreams implements StreamHost, SharedHost {
     this.#addedConnections = connections
   }
 
-  setHeaders(reply: Reply): Reply {
+  setHeaders(reply: FastifyReply): FastifyReply {
     withHeaders(reply)
     // After the stream, the connection would count toward the server's limit again.
     if (reply.request.raw.httpVersionMajor === 1) reply.header('connection', 'close')
@@ -169,7 +156,7 @@ export class WatchStreams implements StreamHost, SharedHost {
   }
 
   /** An `EventSource` gives up after any status other than 200, so a transient refusal is a stream with one event. */
-  refuse(reply: Reply, error: HeadraceError): void {
+  refuse(reply: FastifyReply, error: HeadraceError): void {
     // The query has worked for a client that reconnects, so any error of the node may pass.
     const isReconnect = reply.request.raw.headers['last-event-id'] !== undefined
     if (error.retryable || (isReconnect && error.status >= 500))

@@ -98,10 +98,6 @@ export function addStart(program: Command): void {
       ).env('HEADRACE_ADMIN_TOKEN'),
     )
     .option('--edges <n>', 'number of HTTP processes, for machines with more cores (default: 1)', integerParser(1, edgesMax))
-    .option(
-      '--no-fast-path',
-      "turn off the fast path, and parse all requests with Node's HTTP parser, which is slower (env: HEADRACE_NO_FAST_PATH=1)",
-    )
     .option('--watch', 'restart when the app or a file that it imports changes')
     .option('--json', 'print events and the log to stdout as JSON lines')
     .option('--all', 'with --help, show all flags, limits and exit codes')

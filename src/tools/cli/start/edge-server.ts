@@ -2,7 +2,7 @@
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServedApp } from '../../../process/served-app-contract.ts'
 import { edgeTable, serverTable } from '../../../edge/options.ts'
-import { type RunningServer, type ServeOptions, serveWith } from '../../../edge/server/serve.ts'
+import { type RunningServer, type ServeOptions, serveWithAdmin } from '../../../edge/server/serve.ts'
 import { pickLimits } from '../shell/flags.ts'
 import type { ServerFlags } from './server-flags.ts'
 
@@ -29,8 +29,5 @@ export function serveEdge(served: ServedApp, flags: ServerFlags, logger: Fastify
     ...operationsOptions,
     logger,
   }
-  // HEADRACE_NO_SHORT_WAY is the deprecated name of this variable.
-  const noFastPath = process.env['HEADRACE_NO_FAST_PATH'] || process.env['HEADRACE_NO_SHORT_WAY']
-  const hasFastPath = flags.fastPath !== false && /^(?:0|false|no|off|)$/i.test(noFastPath?.trim() ?? '')
-  return serveWith(served, options, { hasFastPath, admin: operationsPort === undefined ? { token } : undefined })
+  return serveWithAdmin(served, options, operationsPort === undefined ? { token } : undefined)
 }

@@ -14,7 +14,6 @@ export interface ServerFlags extends Readonly<Record<string, unknown>> {
   readonly adminToken?: string
   readonly operationsPort?: number
   readonly operationsHost?: string
-  readonly fastPath?: boolean
 }
 
 export async function createLogger({ json = false, logLevel }: ServerFlags): Promise<FastifyBaseLogger> {

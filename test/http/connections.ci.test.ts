@@ -1,18 +1,15 @@
-/** Uses a real app to test that timeouts, shutdown and connection limits behave the same with and without the fast path. */
-import { subscribe, unsubscribe } from 'node:diagnostics_channel'
-import { Server } from 'node:http'
+/** Uses raw sockets and a real app to test the timeouts, the backpressure and the shutdown of connections. */
 import type { Socket } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, test, vi } from 'vitest'
-import { type ServeOptions, serve, serveWithFastPath } from '../../../src/edge/server/serve.ts'
-import { FastPath } from '../../../src/edge/fast-path/fast-path.ts'
-import { deferred } from '../../../src/std/async/deferred.ts'
-import { afterTest, Gates, collectEvents, temporaryFolder } from '../../support/apps.ts'
-import { useSteppedClock } from '../../support/stepped-clock.ts'
-import { shop } from '../fixture.ts'
-import { listeningUrl, memoryLog } from '../memory-log.ts'
-import { postHead, type RawClient, rawClient } from '../raw.ts'
-import { withMembers } from '../wrapped-app.ts'
+import { type ServeOptions, serve } from '../../src/edge/server/serve.ts'
+import { deferred } from '../../src/std/async/deferred.ts'
+import { afterTest, Gates, collectEvents, temporaryFolder } from '../support/apps.ts'
+import { useSteppedClock } from '../support/stepped-clock.ts'
+import { shop } from './fixture.ts'
+import { listeningUrl, memoryLog } from './memory-log.ts'
+import { postHead, type RawClient, rawClient } from './raw.ts'
+import { withMembers } from './wrapped-app.ts'
 
 const order = (name: string, id: string, body = '1', type = 'application/json'): string =>
   postHead(`/commands/${name}`, { 'content-type': type, 'idempotency-key': id, 'content-length': String(body.length) }) + body
@@ -26,24 +23,21 @@ const statuses = ({ received }: RawClient): string[] => received.match(/(?<=HTTP
 /** Resolves when the server has closed its side of the connection. The client keeps its own side open. */
 const ended = ({ socket }: RawClient): Promise<unknown> => new Promise((resolve) => socket.once('end', resolve).once('close', resolve))
 
-async function open(start: typeof serve, options: ServeOptions = {}, limits: Parameters<typeof shop>[0] = {}) {
+async function open(options: ServeOptions = {}, limits: Parameters<typeof shop>[0] = {}) {
   const gates = new Gates()
   const { log, lines } = memoryLog()
-  const server = await start(shop({ dataDir: temporaryFolder(), gates, ...limits }), { port: 0, logger: log, ...options })
+  const server = await serve(shop({ dataDir: temporaryFolder(), gates, ...limits }), { port: 0, logger: log, ...options })
   afterTest(() => server.close())
   afterTest(() => gates.open('g'))
   const sockets: Socket[] = []
-  const readByNode = vi.fn()
-  server.fastify.server.on('connection', (socket: Socket) => sockets.push(socket)).on('request', readByNode)
-  return { server, gates, lines, sockets, readByNode, client: await rawClient(server.url) }
+  const onRequest = vi.fn()
+  server.fastify.server.on('connection', (socket: Socket) => sockets.push(socket)).on('request', onRequest)
+  return { server, gates, lines, sockets, onRequest, client: await rawClient(server.url) }
 }
 
-describe.each([
-  ['Node', serve],
-  ['the fast path', serveWithFastPath],
-])('%s', (_name, start) => {
+describe('connections', () => {
   test('a connection gets 408 if it never sends a byte, or if it sends incomplete headers after a command', async () => {
-    const { server, client } = await open(start, { headersTimeoutMs: 300 })
+    const { server, client } = await open({ headersTimeoutMs: 300 })
     await ended(client)
     expect(statuses(client)).toEqual(['408'])
     const slow = await rawClient(server.url)
@@ -55,7 +49,7 @@ describe.each([
   })
 
   test('a command may outlast the idle timeout, and its connection then stays open a second longer than announced', async () => {
-    const { client, gates } = await open(start, { headersTimeoutMs: 300, idleTimeoutMs: 10 })
+    const { client, gates } = await open({ headersTimeoutMs: 300, idleTimeoutMs: 10 })
     client.send(atGate)
     await setTimeout(1_200)
     const restsFrom = performance.now()
@@ -68,7 +62,7 @@ describe.each([
   })
 
   test('a connection is closed without a response after socketTimeoutMs, whether it is new or has a command in flight', async () => {
-    const { server, client } = await open(start, { socketTimeoutMs: 300, waitMsDefault: 300, waitMsMax: 300, heartbeatMs: 10 })
+    const { server, client } = await open({ socketTimeoutMs: 300, waitMsDefault: 300, waitMsMax: 300, heartbeatMs: 10 })
     client.send(atGate)
     const closed = ended(client)
     const silent = await rawClient(server.url)
@@ -77,7 +71,7 @@ describe.each([
   })
 
   test('a shutdown closes idle connections immediately, finishes requests in flight, and refuses later requests', async () => {
-    const { server, gates, lines, sockets, client: resting } = await open(start)
+    const { server, gates, lines, sockets, client: resting } = await open()
     const [busy, hasty] = [await rawClient(server.url), await rawClient(server.url)]
     resting.send(echo('a'))
     await resting.until(/committed/)
@@ -94,14 +88,12 @@ describe.each([
   })
 
   test('a client that sends requests continuously cannot keep its connection open during a shutdown', async () => {
-    const { server, gates, client } = await open(start)
+    const { server, gates, client } = await open()
     client.send(atGate)
     await gates.reached('g')
     client.socket.on('data', () => client.send('GET /queries/stock.many?sku=a HTTP/1.1\r\nHost: x\r\n\r\n'))
     // Disable the closing of idle connections, to simulate a client that is never idle at the moment when they are closed.
     server.fastify.server.closeIdleConnections = () => {}
-    const sweeps = vi.spyOn(FastPath.prototype, 'closeIdle').mockReturnValue()
-    afterTest(() => sweeps.mockRestore())
     const closing = server.close()
     await expect.poll(() => server.fastify.server.listening).toBe(false)
     gates.open('g')
@@ -111,7 +103,7 @@ describe.each([
 
   test('a shutdown soon disconnects a client that does not read a finished response, and completes a pipelined command', async () => {
     useSteppedClock(10)
-    const { server, gates, lines, sockets, readByNode, client: deaf } = await open(start)
+    const { server, gates, lines, sockets, onRequest, client: deaf } = await open()
     deaf.send(echo('a'))
     await deaf.until(/committed/)
     deaf.socket.pause()
@@ -119,9 +111,9 @@ describe.each([
     const hasty = await rawClient(server.url)
     hasty.send(atGate)
     await gates.reached('g')
-    readByNode.mockClear()
+    onRequest.mockClear()
     hasty.send(echo('b'))
-    await expect.poll(() => readByNode).toHaveBeenCalled()
+    await expect.poll(() => onRequest).toHaveBeenCalled()
     const closing = server.close()
     gates.open('g')
     await Promise.all([closing, ended(hasty)])
@@ -130,7 +122,7 @@ describe.each([
   })
 
   test('a shutdown finishes within its timeout, even if clients keep their connections open and read nothing', async () => {
-    const { server, gates, sockets, client } = await open(start, {}, { stopTimeoutMs: 400, handlerTimeoutMs: 100 })
+    const { server, gates, sockets, client } = await open({}, { stopTimeoutMs: 400, handlerTimeoutMs: 100 })
     const [two, deaf] = [await rawClient(server.url), await rawClient(server.url)]
     client.send(atGate)
     two.send(atGate + echo('a'))
@@ -152,7 +144,7 @@ describe.each([
       await failing.promise
       throw new Error('no start')
     }
-    const serving = start(withMembers(app, { start: fail }), { port: 0, logger: log, headersTimeoutMs: 600_000, requestTimeoutMs: 600_000 })
+    const serving = serve(withMembers(app, { start: fail }), { port: 0, logger: log, headersTimeoutMs: 600_000, requestTimeoutMs: 600_000 })
     await begun.promise
     const [_silent, resting] = [await rawClient(listeningUrl(lines)), await rawClient(listeningUrl(lines))]
     resting.send(echo('a'))
@@ -163,14 +155,14 @@ describe.each([
 
   test('commands that arrive in one write share batches, and all are applied although the client half-closes', async () => {
     const batches = collectEvents('headrace:batch')
-    const { client } = await open(start)
+    const { client } = await open()
     client.socket.end(Array.from({ length: 200 }, (_, number) => echo(`k${number}`)).join(''))
     await expect.poll(() => batches.reduce((sum, { commands }) => sum + commands, 0)).toBe(200)
     expect(batches.length).toBeLessThan(50)
   })
 
   test('the server stops reading from a client that never reads its responses', async () => {
-    const { client, sockets } = await open(start)
+    const { client, sockets } = await open()
     client.socket.setNoDelay().pause()
     await expect.poll(() => sockets).toHaveLength(1)
     sockets[0]?.write(unreadResponse())
@@ -185,7 +177,7 @@ describe.each([
   test('the server stops reading a body from the socket while no handler consumes it', async () => {
     const known = deferred<{ tenant: string }>()
     const check = vi.fn(() => known.promise)
-    const { client, sockets } = await open(start, {}, { identify: { headers: [], check } })
+    const { client, sockets } = await open({}, { identify: { headers: [], check } })
     client.send(order('echo.any', 'a', '\n'.repeat(2 ** 22), 'application/x-ndjson'))
     await expect.poll(() => check).toHaveBeenCalled()
     await setTimeout(200)
@@ -198,7 +190,7 @@ describe.each([
     'a bulk request that is pipelined behind a command releases its slot when the client disconnects: %i bytes',
     async (bytes) => {
       useSteppedClock()
-      const { server, client, gates, sockets } = await open(start, { bulkIdleMs: 200 })
+      const { server, client, gates, sockets } = await open({ bulkIdleMs: 200 })
       const places = async () => /^headrace_http_bulk_requests (\d+)$/m.exec(await (await fetch(`${server.url}/metrics`)).text())?.[1]
       client.send(atGate)
       await gates.reached('g')
@@ -212,7 +204,7 @@ describe.each([
   )
 
   test('a bulk response that was blocked by a slow client resumes when the client reads', async () => {
-    const { client, gates, sockets } = await open(start)
+    const { client, gates, sockets } = await open()
     client.send(linesAtGate)
     await gates.reached('g')
     client.socket.pause()
@@ -229,14 +221,14 @@ describe.each([
   })
 
   test('a response with Connection: close closes the connection, even if the client keeps its side open', async () => {
-    const { client, sockets } = await open(start, { bulkBytesMax: 1_024, lineBytesMax: 64 })
+    const { client, sockets } = await open({ bulkBytesMax: 1_024, lineBytesMax: 64 })
     client.send(order('echo.any', 'a', '\n'.repeat(2_000), 'application/x-ndjson'))
     await client.until(/^HTTP\/1\.1 413.*connection: close.*\}$/s)
     await expect.poll(() => sockets[0]?.destroyed).toBe(true)
   })
 
   test('a bulk request whose client disconnects before the first response releases its slot, and logs no error', async () => {
-    const { server, gates, lines, sockets, client } = await open(start)
+    const { server, gates, lines, sockets, client } = await open()
     client.send(linesAtGate)
     await gates.reached('g')
     client.socket.resetAndDestroy()
@@ -244,22 +236,4 @@ describe.each([
     expect(await (await fetch(`${server.url}/metrics`)).text()).toMatch(/^headrace_http_bulk_requests 0$/m)
     expect(lines.filter(({ level }) => level === 'error')).toEqual([])
   })
-})
-
-test.each([
-  ['a wrapper of emit', () => afterTest(vi.spyOn(Server.prototype, 'emit').mockRestore)],
-  [
-    'a diagnostics channel',
-    () => {
-      const agent = (): void => {}
-      subscribe('http.server.request.start', agent)
-      afterTest(() => unsubscribe('http.server.request.start', agent))
-    },
-  ],
-])('a monitoring agent that observes HTTP through %s sees all requests', async (_how, watch) => {
-  watch()
-  const { client, readByNode } = await open(serveWithFastPath)
-  client.send(echo('a'))
-  await client.until(/committed/)
-  expect(readByNode).toHaveBeenCalledOnce()
 })

@@ -1,0 +1,4 @@
+import type { FastifyRequest } from 'fastify'
+
+/** A request whose path names a command or a query. */
+export type NamedRequest = FastifyRequest<{ Params: { name: string } }>
