@@ -84,11 +84,8 @@ const clients = {
 const engines = ['memory', 'etcd', ...Object.keys(clients)].join('|')
 const contract = String.raw`^src/.*(?:^|[/-])contract\.ts$`
 const test = String.raw`\.(test|test-d)\.ts$`
-/**
- * Returns a pattern that matches the given folders of src. `deprecated/x` contains the deprecated names of the folder
- * `x`, and counts as a part of `x`.
- */
-const inFolders = (...names) => `^src/(?:${names.flatMap((name) => [name, `deprecated/${name.split('/').at(-1)}`]).join('|')})/`
+/** Returns a pattern that matches the given folders of src. */
+const inFolders = (...names) => `^src/(?:${names.join('|')})/`
 
 /** Matches the imports of the benchmarks' competitors, which are installed only on demand. */
 const competitors = `^(?:${Object.keys(require('./bench/package.json').devDependencies).join('|')})(?:/|$)`
@@ -116,7 +113,7 @@ module.exports = {
       name: 'policy-loads-no-engine',
       comment: 'The policy of a folder knows its contract, not the engines: an app loads only the clients that it uses.',
       severity: 'error',
-      from: { path: '^src/(?:deprecated|components)/(lock|cache|queue|transaction)/', pathNot: [test, `/(?:${engines}|logs)/`] },
+      from: { path: '^src/components/(lock|cache|queue|transaction)/', pathNot: [test, `/(?:${engines}|logs)/`] },
       to: { path: `^src/components/$1/(?:orchestrator/logs|${engines})/` },
     },
     {
@@ -198,7 +195,7 @@ module.exports = {
         'Benches import headrace and its subpaths, so that figures are of what users run. The servers that they start, the streams that they draw and what fills a home may come from src.',
       severity: 'error',
       from: { path: '^bench/', pathNot: `${test}|^bench/day/fill\\.ts$` },
-      to: { path: '^src/', pathNot: '^src/(?:tools|deprecated)/(?:testing|dev-servers)/' },
+      to: { path: '^src/', pathNot: '^src/tools/(?:testing|dev-servers)/' },
     },
     {
       name: 'imports-resolve',

@@ -1,6 +1,6 @@
 /**
  * Copies the type declarations that the entry points refer to into `dist/types`. They are not bundled, because a bundler
- * drops the `@deprecated` tags of re-exports, and turns a class that is exported only as a type into a value.
+ * turns a class that is exported only as a type into a value.
  *
  * With `module: node16`, TypeScript forbids a CommonJS file to import an ES module, although Node.js allows the import.
  * So the copies are CommonJS (`.d.cts`), which both kinds of module can import. Only a few files also exist as ES modules.

@@ -2,7 +2,6 @@
  * Generates `docs/engines/engines.md`, which lists the functions that each engine's entry point exports, and the
  * capabilities of each engine.
  */
-import type { OldCapabilities } from '../src/deprecated/queue/capabilities.ts'
 import * as etcd from '../src/entries/etcd.ts'
 import * as kafka from '../src/entries/kafka.ts'
 import * as memcached from '../src/entries/memcached.ts'
@@ -18,7 +17,7 @@ import type { QueueCapabilities } from '../src/components/queue/contract.ts'
 import { postgresQueueCapabilities } from '../src/components/queue/postgres/engine.ts'
 import { sqliteQueueCapabilities } from '../src/components/queue/sqlite/engine.ts'
 
-type Flag = Exclude<keyof QueueCapabilities, keyof OldCapabilities> | keyof LogCapabilities
+type Flag = keyof QueueCapabilities | keyof LogCapabilities
 
 interface Engine {
   readonly title: string

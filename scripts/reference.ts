@@ -2,7 +2,7 @@
 import { type ErrorCode, errorTable } from '../src/std/errors/error-table.ts'
 import { environmentName, flagName, limitTable } from '../src/app/options.ts'
 import { limitTable as cacheLimitTable } from '../src/components/cache/options.ts'
-import { edgeTable, serverTable } from '../src/edge/options.ts'
+import { edgeTable, serverTable } from '../src/app/http-limits.ts'
 import { consumerLimitTable, queueLimitTable, topicLimitTable } from '../src/components/queue/options.ts'
 import type { NumberOption } from '../src/std/options/bounds.ts'
 import { coordinatorLimitTable } from '../src/components/transaction/coordinator/options.ts'
@@ -74,11 +74,13 @@ ${sections.join('\n\n')}
 }
 
 function optionsPage(): string {
-  return `${notice('src/app/options.ts and src/edge/options.ts')}
+  return `${notice('src/app/options.ts and src/app/http-limits.ts')}
 
 # Options
 
 Set a limit in code (\`handlerTimeoutMs: 2000\`), with a flag of \`headrace start\` (\`${flagName('handlerTimeoutMs')} 2000\`), or in the environment (\`${environmentName('handlerTimeoutMs')}=2000\`). Code overrides the flag, and the flag overrides the environment. Give times in milliseconds and sizes in bytes.
+
+An unknown \`HEADRACE_…\` variable that looks like a limit is refused with \`option-unknown\`, so that a misspelled limit cannot go unnoticed. A name looks like a limit if it ends in \`_MAX\`, \`_MS\`, \`_MS_DEFAULT\`, \`_BYTES\` or \`_PARTITIONS\`, or begins with \`HEADRACE_MAX_\`. Other unknown variables are ignored, and so are empty variables and the service links of Kubernetes.
 
 Check these defaults first:
 

@@ -8,8 +8,8 @@ import { checkNames } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type AnyCommand, checkName } from './command.ts'
 import { checkedIdentify, type IdentifyOptions } from './identify-caller.ts'
-import { type AppOptions, deprecationsOf, type ResolvedOptions, resolveOptions } from './options.ts'
-import { checkPartitionable, partitionCountOf } from './partitioning.ts'
+import { type AppOptions, type ResolvedOptions, resolveOptions } from './options.ts'
+import { checkPartitionable, partitionCountOf, requirePartitionBy } from './partitioning.ts'
 import type { AnyQuery } from './query.ts'
 import { checkRates, type Rates } from './rate-limits.ts'
 import { checkPartitionBy } from './routing.ts'
@@ -92,8 +92,6 @@ export interface AppDefinition<
 export interface Definition {
   readonly name: string
   readonly options: ResolvedOptions
-  /** Printed only when the app starts, because several processes define the app but only one starts it. */
-  readonly deprecations: readonly string[]
   readonly commands: ReadonlyMap<string, AnyCommand>
   readonly queries: ReadonlyMap<string, AnyQuery>
   readonly identify: IdentifyOptions | null
@@ -117,12 +115,7 @@ export interface Definition {
 
 /** Also resolves the defaults. Throws 'app-invalid', 'option-unknown', 'option-invalid' or 'topic-invalid'. */
 export function checkedDefinition(appDefinition: AppDefinition, environment: Readonly<Record<string, string | undefined>>): Definition {
-  // Without `partitionBy`, `partitions` keeps the meaning that it had in the first release: the partitions of the command queue.
-  const isRouted = [appDefinition, ...[appDefinition.commands].flat().map((each) => each?.options)].some(
-    (each) => each?.partitionBy !== undefined,
-  )
-  const limits = isRouted ? { ...appDefinition, partitions: undefined } : appDefinition
-  const options = resolveOptions(limits, environment)
+  const options = resolveOptions(appDefinition, environment)
   const { name, identify, rates, home, queue, events, schedules = {}, partitionBy } = appDefinition
   checkName('app', name)
   checkPartitionBy('the app', partitionBy)
@@ -140,12 +133,12 @@ export function checkedDefinition(appDefinition: AppDefinition, environment: Rea
   ])
   const databases = home?.engine === 'postgres' && !used.some((each) => each.name === home.name) ? [...used, home] : used
   checkRates('the app', rates)
-  const partitions = partitionCountOf(isRouted ? appDefinition.partitions : undefined, databases)
+  if (appDefinition.partitions !== undefined && partitionBy === undefined) requirePartitionBy(commands)
+  const partitions = partitionCountOf(appDefinition.partitions, databases)
   const definition: Definition = Object.freeze({
     name,
     options,
     partitions,
-    deprecations: deprecationsOf(limits, environment),
     commands,
     queries,
     identify: identify === undefined ? null : checkedIdentify(identify),

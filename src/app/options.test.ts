@@ -1,6 +1,7 @@
 import * as fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { HeadraceError } from '../std/errors/errors.ts'
+import { edgeTable, serverTable } from './http-limits.ts'
 import { environmentName, type LimitName, type Limits, limitTable, resolveOptions } from './options.ts'
 
 function refusal(action: () => unknown): HeadraceError {
@@ -96,5 +97,62 @@ describe('the options of an app', () => {
   it('require dataDir to be a valid path', () => {
     for (const dataDir of ['', 'a\0b', 7])
       expect(refusal(() => resolveOptions({ dataDir: dataDir as string }, {})).code).toBe('option-invalid')
+  })
+})
+
+describe('an unknown environment variable', () => {
+  const variables = Object.keys({ ...limitTable, ...edgeTable, ...serverTable }).map(environmentName)
+
+  it.each([
+    ['HEADRACE_BATCH_COMMAND_MAX', 'HEADRACE_BATCH_COMMANDS_MAX'],
+    ['HEADRACE_HANDLE_TIMEOUT_MS', 'HEADRACE_HANDLER_TIMEOUT_MS'],
+    ['HEADRACE_BODY_BYTES', 'HEADRACE_BODY_BYTES_MAX'],
+    ['HEADRACE_PARTITIONS', 'HEADRACE_QUEUE_PARTITIONS'],
+  ])('%s is refused, and the error names %s', (variable, meant) => {
+    expect(refusal(() => resolveOptions({}, { [variable]: '64' }))).toMatchObject({
+      code: 'option-unknown',
+      message: expect.stringContaining(`The most similar name is ${meant}.`),
+      details: { option: variable },
+    })
+  })
+
+  it.each([
+    'HEADRACE_MAX_CONNECTIONS',
+    'HEADRACE_QUEUE_WAIT_MS_MAX',
+    'HEADRACE_QUEUED_BYTES_MAX',
+    'HEADRACE_QUEUED_COMMANDS_MAX',
+    'HEADRACE_WINDOW_BYTES_MAX',
+    'HEADRACE_WINDOW_COMMANDS_MAX',
+    'HEADRACE_BULK_RETRY_MS',
+  ])('%s is refused, unless it is empty', (variable) => {
+    expect(refusal(() => resolveOptions({}, { [variable]: '64' })).code).toBe('option-unknown')
+    expect(resolveOptions({}, { [variable]: '' })).toEqual(resolveOptions({}, {}))
+  })
+
+  it('is refused if it has the ending of any limit except a port', () => {
+    for (const variable of variables.filter((each) => !each.endsWith('_PORT')))
+      expect(() => resolveOptions({}, { [variable.replace('_', '_OTHER_')]: '64' }), variable).toThrow('names no limit')
+  })
+
+  it.each([
+    'HEADRACE_URL',
+    'HEADRACE_MS_URL',
+    'HEADRACE_SEED',
+    'HEADRACE_OPERATIONS_PORT',
+    'HEADRACE_SERVICE_HOST',
+    'HEADRACE_SERVICE_PORT',
+    'HEADRACE_SERVICE_PORT_MS',
+    'HEADRACE_MAX_SERVICE_HOST',
+    'HEADRACE_PORT_8080_TCP',
+    'HEADRACE_PORT_8080_TCP_PORT',
+    'HEADRACE_MAX_PORT_8080_TCP',
+    'OTHER_TIMEOUT_MS',
+  ])('%s is ignored', (variable) => {
+    expect(resolveOptions({}, { [variable]: '8080' })).toEqual(resolveOptions({}, {}))
+  })
+
+  it('is not confused with a limit of the routes or the server, which an app does not read', () => {
+    const environment = Object.fromEntries(Object.keys({ ...edgeTable, ...serverTable }).map((name) => [environmentName(name), '64']))
+    expect(resolveOptions({}, environment)).toEqual(resolveOptions({}, {}))
   })
 })

@@ -6,9 +6,9 @@
  */
 import { checkNames, checkOrder, type NumberOption, numberOption as number } from '../std/options/bounds.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
-import { deprecationMessages, renameOldOptions } from '../std/options/deprecation.ts'
-import { type OldLimits, oldLimits, respellOptions } from '../deprecated/app/options.ts'
 import type { Optional } from '../std/options/optional-members-type.ts'
+import { nearestWord } from '../std/text/nearest-word.ts'
+import { edgeTable, serverTable } from './http-limits.ts'
 
 /** The name of each limit includes its unit. */
 export const limitTable = Object.freeze({
@@ -153,19 +153,9 @@ export const limitTable = Object.freeze({
 })
 
 export type LimitName = keyof typeof limitTable
-/** These limits are optional, because programs and nodes that were built for an earlier release lack them. */
-type LaterLimit =
-  | 'waitingRoomMsMax'
-  | 'deadLettersMax'
-  | 'deadEventsMax'
-  | 'sendBytesMax'
-  | 'scheduledMax'
-  | 'watchIdentityMs'
-  | 'watchLoadsMax'
-  | 'watchBytesMax'
-export type Limits = { readonly [K in Exclude<LimitName, LaterLimit>]: number } & { readonly [K in LaterLimit]?: number | undefined }
+export type Limits = { readonly [K in LimitName]: number }
 
-export interface AppOptions extends Optional<Limits>, Optional<OldLimits> {
+export interface AppOptions extends Optional<Limits> {
   /** The directory that contains the database files. Default: ./data */
   readonly dataDir?: string | undefined
   /** Distinguishes this node from the others that share its home. Default: the host name and four random characters. */
@@ -186,7 +176,7 @@ export interface ResolvedOptions extends Limits {
 }
 
 const appOptionNames = [
-  ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events', 'schedules', 'partitionBy'],
+  ...['name', 'commands', 'queries', 'identify', 'rates', 'home', 'queue', 'events', 'schedules', 'partitions', 'partitionBy'],
   ...['dataDir', 'nodeName', 'linkHost', ...Object.keys(limitTable)],
 ]
 
@@ -202,12 +192,34 @@ export function flagName(limit: string): string {
 
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** Throws 'option-invalid'. */
+const limitVariables = Object.keys({ ...limitTable, ...edgeTable, ...serverTable }).map(environmentName)
+/** The endings that the names of limits have, and `MAX_` in front, which is a common way to misspell them. */
+const limitPattern = /^HEADRACE_(?:MAX_.+|(?:.+_)?(?:MAX|MS|MS_DEFAULT|BYTES|PARTITIONS))$/
+/** Kubernetes builds these variables from the names of services and ports, which can contain any word. */
+const serviceLinkPattern = /_(?:SERVICE_HOST|PORT)(?:_|$)/
+
+/** Other unknown variables are accepted, because users and platforms also give their own variables this prefix. */
+function refuseUnknownLimits(environment: Environment): void {
+  for (const variable of Object.keys(environment)) {
+    const looksLikeLimit = limitPattern.test(variable) && !serviceLinkPattern.test(variable)
+    if (!looksLikeLimit || limitVariables.includes(variable) || !environment[variable]) continue
+    const nearest = nearestWord(variable, limitVariables)
+    const suggestion = nearest === null ? '' : ` The most similar name is ${nearest}.`
+    throw new HeadraceError(
+      'option-unknown',
+      `The environment variable ${variable} names no limit, and would have no effect.${suggestion} Rename or remove the variable. To list the limits, run: headrace start --help --all`,
+      { details: { option: variable } },
+    )
+  }
+}
+
+/** Throws 'option-invalid', or 'option-unknown' for a variable that looks like a limit but is none. */
 export function resolveNumbers<Table extends Readonly<Record<string, NumberOption>>>(
   table: Table,
   options: object,
   environment: Environment,
 ): { [K in keyof Table]: number } {
+  refuseUnknownLimits(environment)
   const values = {} as { [K in keyof Table]: number }
   for (const name of Object.keys(table) as (keyof Table & string)[]) {
     const { default: defaultValue, min, max } = table[name] as NumberOption
@@ -229,12 +241,11 @@ export function resolveNumbers<Table extends Readonly<Record<string, NumberOptio
 
 /** Throws 'option-unknown' or 'option-invalid'. */
 export function resolveOptions(options: AppOptions, environment: Environment): ResolvedOptions {
-  const normalized = renameOldOptions('of the app', options, oldLimits)
-  checkNames('The app', normalized, appOptionNames)
-  const limits = resolveNumbers(limitTable, normalized, renameOldOptions('in the environment', environment, oldVariables))
+  checkNames('The app', options, appOptionNames)
+  const limits = resolveNumbers(limitTable, options, environment)
   checkOrder(limits, 'batchCommandsMax', 'memoryCommandsMax')
   checkOrder(limits, 'retryBaseMs', 'retryMaxMs')
-  const configuredDir = normalized.dataDir ?? environment['HEADRACE_DATA_DIR']
+  const configuredDir = options.dataDir ?? environment['HEADRACE_DATA_DIR']
   const dataDir = configuredDir ?? 'data'
   if (typeof dataDir !== 'string' || dataDir === '' || dataDir.includes('\0')) {
     throw new HeadraceError('option-invalid', 'dataDir must be the path of a directory.')
@@ -243,16 +254,9 @@ export function resolveOptions(options: AppOptions, environment: Environment): R
     ...limits,
     dataDir,
     isDataDirDefault: configuredDir === undefined,
-    nodeName: resolveNameOption('nodeName', normalized.nodeName, environment),
-    linkHost: checkedLinkHost(resolveNameOption('linkHost', normalized.linkHost, environment)),
+    nodeName: resolveNameOption('nodeName', options.nodeName, environment),
+    linkHost: checkedLinkHost(resolveNameOption('linkHost', options.linkHost, environment)),
   })
-}
-
-const oldVariables = respellOptions(oldLimits, environmentName)
-
-/** Returns one warning for each deprecated name in the app's options or environment variables. */
-export function deprecationsOf(options: AppOptions, environment: Environment): string[] {
-  return [...deprecationMessages('of the app', options, oldLimits), ...deprecationMessages('in the environment', environment, oldVariables)]
 }
 
 /** Refuses a wildcard address, because other nodes cannot connect to such an address. */

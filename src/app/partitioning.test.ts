@@ -67,9 +67,10 @@ describe('an app with partitions', () => {
   ])('is refused with the remedy if it has %s', (_, build, message) => expect(build).toThrow(message))
 })
 
-it('partitions without any partitionBy still sets the partitions of the command queue, as in the first release', () => {
-  const old = define({}, { commands: [write({})], partitions: 512 })
-  expect([old.partitions, old.options.queuePartitions]).toEqual([1, 512])
-  expect(old.deprecations.join()).toContain('together with partitionBy')
-  expect(define({})).toMatchObject({ partitions: 2, deprecations: [], options: { queuePartitions: 64 } })
-})
+it.each([1, 2, 512])(
+  'partitions: %i without any partitionBy is refused, and the error names the option of the command queue',
+  (partitions) => {
+    const message = expect.stringMatching(/^partitions needs partitionBy.* use queuePartitions/)
+    expect(() => define({}, { commands: [write({})], partitions })).toThrow(expect.objectContaining({ code: 'option-invalid', message }))
+  },
+)

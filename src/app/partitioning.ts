@@ -26,6 +26,16 @@ export const shardsOf = (databases: readonly DatabaseHandle[]): readonly Partici
 export const sharesTables = (databases: readonly DatabaseHandle[]): boolean =>
   databases.some(({ engine }) => engine === 'postgres') && shardsOf(databases) === undefined
 
+/** Throws 'option-invalid' if no command has `partitionBy`. Even `partitions: 1` is refused, because it may be meant for the queue. */
+export function requirePartitionBy(commands: Definition['commands']): void {
+  if (commands.values().some(({ options }) => options.partitionBy !== undefined)) return
+  throw new HeadraceError(
+    'option-invalid',
+    'partitions needs partitionBy, which selects the partition of each command. Add partitionBy, or remove partitions. To set the number of partitions of the command queue, use queuePartitions.',
+    { details: { option: 'partitions' } },
+  )
+}
+
 /** Throws 'option-invalid'. */
 export function partitionCountOf(partitions: number | undefined, databases: readonly DatabaseHandle[]): number {
   if (partitions !== undefined) checkInteger('partitions', partitions, 1, partitionsMax)

@@ -1,7 +1,7 @@
 /** Tests selections on every kind of pool, in large calls, and with the plans that the engines choose. */
 import { describe, expect, it } from 'vitest'
 import { openDatabase, startSteps } from '../../test/support/tables.ts'
-import { serverMissing } from '../tools/dev-servers/binaries.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { accept, table } from '../entries/index.ts'
 import { countEach, selectEach } from './sql/selections.ts'
 import { engines, newGid, titleOf } from '../../test/support/databases/engines.ts'

@@ -1,7 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { environmentName } from '../app/options.ts'
-import { edgeTable, resolveEdgeOptions, resolveServerOptions, serverTable } from './options.ts'
+import { resolveEdgeOptions, resolveServerOptions } from './options.ts'
+import { edgeTable, serverTable } from '../app/http-limits.ts'
 
 function refusal(action: () => unknown): HeadraceError {
   try {

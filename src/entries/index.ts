@@ -80,8 +80,6 @@ export type {
   SqlValue,
   UpsertOptions,
 } from '../databases/contract.ts'
-export type { AppStatus, Gateway, InPartition, LedgerCounts, OutcomeState, Receipt } from '../deprecated/process/app-contract.ts'
-export type { OldLimits } from '../deprecated/app/options.ts'
 export type { BlockedKey, DeadLetter, HomeCounts, OutcomeStatus } from '../home/contract.ts'
 export type { FollowUpCause, FollowUpFailure, FollowUpOrigin } from '../home/follow-up-contract.ts'
 export type { FollowUpList, FollowUpRef, FollowUpView, ScheduleView } from '../link/follow-up-contract.ts'

@@ -9,7 +9,7 @@ import type { ParticipantHandle } from '../databases/participant-contract.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { sqlite } from '../databases/sqlite/database.ts'
 import { accept, command, defineApp } from '../entries/index.ts'
-import { serverMissing } from '../tools/dev-servers/binaries.ts'
+import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { newFolder } from '../../test/support/home/sqlite/homes.ts'
 import { homesIn } from './sqlite/read-only-home.ts'
 

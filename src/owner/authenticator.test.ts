@@ -14,7 +14,7 @@ async function resultsAfter(checkMs: number): Promise<{ readonly begunAtOnce: nu
     await gate.promise
     return { tenant, caller: '' }
   }
-  const authenticator = new Authenticator(identify, { queriesMax: 2, inFlightMax: 2 })
+  const authenticator = new Authenticator(identify, { queriesMax: 2, inFlightMax: 2, waitingRoomMsMax: 5_000 })
   const results = [...'abcde'].map((tenant) =>
     authenticator.authenticate({ tenant }).then(
       (sender) => sender.tenant,

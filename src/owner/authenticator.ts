@@ -2,7 +2,7 @@
  * Authenticates callers with the app's `identify` check. At most `queriesMax` checks run concurrently. Further callers
  * wait in order of arrival, within the limits of the waiting room, because every buyer of a crowd needs a check.
  */
-import { type Limits, limitTable } from '../app/options.ts'
+import type { Limits } from '../app/options.ts'
 import type { Link } from '../link/contract.ts'
 import type { Sender } from '../app/identify-caller.ts'
 import { type Deferred, deferred } from '../std/async/deferred.ts'
@@ -23,7 +23,7 @@ export class Authenticator {
     this.#identify = identify
     this.#runningMax = limits.queriesMax
     this.#waitingMax = limits.inFlightMax
-    this.#waitMsMax = limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default
+    this.#waitMsMax = limits.waitingRoomMsMax
     this.#overloaded = new HeadraceError(
       'overloaded',
       `Too many callers are waiting to be identified; queriesMax is ${limits.queriesMax}.`,

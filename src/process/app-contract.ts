@@ -1,7 +1,6 @@
 /** The public types of an app object, which runs an app in the user's own process. */
-import type { AppStatus, InPartition, OldApp, Receipt } from '../deprecated/process/app-contract.ts'
 import type { BlockedKey, DeadLetter } from '../home/contract.ts'
-import type { Link, NodeAddress } from '../link/contract.ts'
+import type { Link, NodeAddress, OwnerStatus } from '../link/contract.ts'
 import type { FollowUpList, FollowUpRef, FollowUpView } from '../link/follow-up-contract.ts'
 import type { LogEngine } from '../components/log/contract.ts'
 import type { QueueEngine } from '../components/queue/contract.ts'
@@ -47,9 +46,9 @@ export interface Enqueued<Result = unknown, Code extends string = string> {
 }
 
 export interface DeadLetterBox {
-  list(options?: { readonly after?: number | undefined; readonly limit?: number | undefined }): Promise<(DeadLetter & InPartition)[]>
+  list(options?: { readonly after?: number | undefined; readonly limit?: number | undefined }): Promise<DeadLetter[]>
   /** Throws 'dead-letter-unknown'. */
-  get(position: number): Promise<DeadLetter & InPartition>
+  get(position: number): Promise<DeadLetter>
   /**
    * Queues the dead letter's command again, ahead of the commands that are waiting behind it.
    *
@@ -66,7 +65,7 @@ export interface DeadLetterBox {
   redrive(position: number): Promise<'waiting' | 'decided' | undefined>
   /** Deletes the dead letter, and unblocks its key unless another dead letter blocks it. Throws 'dead-letter-unknown'. */
   drop(position: number): Promise<void>
-  blockedKeys(): Promise<(BlockedKey & InPartition)[]>
+  blockedKeys(): Promise<BlockedKey[]>
 }
 
 /** The stored follow-ups of an app, as `headrace scheduled` shows them. */
@@ -110,7 +109,7 @@ export interface StartOptions {
 export interface App<
   Commands extends readonly AnyCommand[] = readonly AnyCommand[],
   Queries extends readonly AnyQuery[] = readonly AnyQuery[],
-> extends OldApp {
+> {
   readonly kind: 'headrace-app'
   /** Exists only for type inference. The property is never set at run time. */
   readonly types?: { readonly commands: Commands; readonly queries: Queries }
@@ -148,7 +147,7 @@ export interface App<
    * Waiting commands that are stored durably are applied after the next start.
    */
   stop(): Promise<void>
-  status(): Promise<AppStatus>
+  status(): Promise<OwnerStatus>
   /**
    * Submits a command and waits for its outcome.
    *
@@ -179,7 +178,7 @@ export interface App<
     command: Command<Name, Input, Output, Result, Code>,
     input: NoInfer<Input>,
     options?: SubmitOptions,
-  ): Promise<Enqueued<Result, Code> & Receipt>
+  ): Promise<Enqueued<Result, Code>>
   /**
    * Runs a query.
    *

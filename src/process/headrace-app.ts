@@ -10,13 +10,11 @@ import { serializeCaller, identifyCaller, type IdentifyOptions, identityRule } f
 import { serializeInput } from '../app/input-json.ts'
 import type { Query } from '../app/query.ts'
 import { routingValueIn } from '../app/routing.ts'
-import type { AppStatus, Gateway, Receipt } from '../deprecated/process/app-contract.ts'
-import { EnqueuedReceipt, gatewayOf, inPartition, oldOptionsOf, withOldCounts } from '../deprecated/process/app.ts'
 import { noCounts, type Readers } from '../home/contract.ts'
 import { homeServerOf } from '../home/file-locations.ts'
 import { openReaders } from '../home/open-query-readers.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
-import type { CommandMessage, Link, NodeAddress, QueryMessage, Settled, Taken } from '../link/contract.ts'
+import type { CommandMessage, Link, NodeAddress, OwnerStatus, QueryMessage, Settled, Taken } from '../link/contract.ts'
 import { readPage } from '../link/follow-up-pages.ts'
 import { forward } from '../link/forward.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
@@ -30,7 +28,6 @@ import type { OpenAppOptions, RunningApp } from '../cluster/open-app.ts'
 import { openNode } from '../partitions/open-node.ts'
 import { locationOf } from '../partitions/partition-definition.ts'
 import { checkNames } from '../std/options/bounds.ts'
-import { warnDeprecated } from '../std/options/deprecation.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
@@ -64,9 +61,7 @@ export class HeadraceApp implements App {
   readonly deadLetters: DeadLetterBox
   readonly followUps: FollowUpBox
   readonly link: Link
-  readonly gateway: Gateway
   readonly #stopDeadline = new StopDeadline(() => this.definition.options.stopTimeoutMs)
-  #dataDir: string
   #starting: Promise<Running> | null = null
   #running: Running | null = null
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', `The app '${this.name}' was stopped.`))
@@ -78,23 +73,21 @@ export class HeadraceApp implements App {
   constructor(definition: Definition, dependencies: AppDependencies = {}) {
     this.definition = definition
     this.#dependencies = dependencies
-    this.#dataDir = definition.options.dataDir
     const owner = (): RunningApp => this.#owner()
     const link = forward(owner)
     this.link = { ...link, identity: identityRule(this.definition), take: withTracing(link.take) }
     this.#subscriptions = new Subscriptions(this.link, () => definition.options)
     this.#lifetime.onClose(() => this.#subscriptions.close())
-    this.gateway = gatewayOf(definition, this.link)
     this.deadLetters = {
       list: async (options = {}) => {
         checkNames('deadLetters.list()', options, ['after', 'limit'])
         const { after = 0, limit = 100 } = options
-        return (await owner().operations.deadLetters({ after, limit })).map((deadLetter) => inPartition(deadLetter, definition))
+        return owner().operations.deadLetters({ after, limit })
       },
-      get: async (position) => inPartition(await owner().operations.deadLetter(position), definition),
+      get: async (position) => owner().operations.deadLetter(position),
       redrive: async (position) => owner().operations.redrive(position),
       drop: async (position) => owner().operations.drop(position),
-      blockedKeys: async () => (await owner().operations.blockedKeys()).map((key) => inPartition(key, definition)),
+      blockedKeys: async () => owner().operations.blockedKeys(),
     }
     this.followUps = {
       list: async (options = {}) => {
@@ -114,15 +107,10 @@ export class HeadraceApp implements App {
     return this.definition.name
   }
 
-  get options(): App['options'] {
-    return oldOptionsOf({ ...this.definition.options, dataDir: this.#dataDir })
-  }
-
   async start(options: StartOptions = {}): Promise<void> {
     checkNames('start()', options, ['dataDir', 'queue'])
     const before = this.#lifetime.isClosed ? 'stopped' : this.#starting !== null ? 'started' : null
     if (before !== null) throw new HeadraceError('app-invalid', `The app '${this.name}' was already ${before}. Define a new app.`)
-    this.definition.deprecations.forEach(warnDeprecated)
     this.#starting = this.#start(options)
     try {
       this.#running = await this.#starting
@@ -153,7 +141,6 @@ export class HeadraceApp implements App {
     const dataDir = dataDirOption ?? this.definition.options.dataDir
     const definition = queue === undefined ? this.definition : { ...this.definition, ...commandSourceOf(queue) }
     const { databases, options } = definition
-    this.#dataDir = dataDir
     keepDataPrivate({ ...definition, dataDir }, dataDirOption === undefined && options.isDataDirDefault)
     const readers = new Map<number | undefined, Readers>()
     try {
@@ -211,19 +198,19 @@ export class HeadraceApp implements App {
     }
   }
 
-  async status(): Promise<AppStatus> {
-    if (this.#running !== null) return withOldCounts(await this.#running.owner.status())
+  async status(): Promise<OwnerStatus> {
+    if (this.#running !== null) return this.#running.owner.status()
     const isStopped = this.#lifetime.isClosed
     const state = this.#failure !== null ? 'failed' : isStopped ? 'stopped' : 'starting'
     const reason: unknown = this.#failure ?? (isStopped ? this.#lifetime.signal.reason : this.#notStarted())
-    return withOldCounts({
+    return {
       state,
       reason: errorMessage(reason),
       inFlight: 0,
       expectedWaitMs: 0,
       counts: noCounts,
       cache: null,
-    })
+    }
   }
 
   async submit<Name extends string, Input, Output, Result, Code extends string>(
@@ -240,22 +227,22 @@ export class HeadraceApp implements App {
     command: Command<Name, Input, Output, Result, Code>,
     input: NoInfer<Input>,
     options: SubmitOptions = {},
-  ): Promise<Enqueued<Result, Code> & Receipt> {
+  ): Promise<Enqueued<Result, Code>> {
     checkCall('enqueue()', 'command', command, options)
     const message = this.#message(command.name, input, options)
     const known = await this.#send(message, true, options.signal)
     const partitionBy = this.definition.commands.get(message.command)?.options.partitionBy
     const routingValue = routingValueIn(partitionBy, message) ?? undefined
     const address = { command: message.command, tenant: message.tenant, id: message.id, routingValue }
-    const settled = async (signal = new AbortController().signal): Promise<Settled> => known ?? this.link.awaitOutcome(address, signal)
-    const enqueued: Enqueued<Result, Code> = {
+    return {
       id: message.id,
       outcome: async (waiting = {}) => {
         checkNames('outcome()', waiting, ['signal'])
-        return JSON.parse((await settled(waiting.signal)).body) as Outcome<Result, Code>
+        const { signal = new AbortController().signal } = waiting
+        const settled = known ?? (await this.link.awaitOutcome(address, signal))
+        return JSON.parse(settled.body) as Outcome<Result, Code>
       },
     }
-    return new EnqueuedReceipt(enqueued, settled, message, this.definition)
   }
 
   async query<Name extends string, Input, Output, Result>(

@@ -114,7 +114,13 @@ export class NodeProcesses implements ServedApp {
   }
 
   get limits(): ServedApp['limits'] {
-    return this.link.limits ?? { jsonDepthMax: limitTable.jsonDepthMax.default, stopTimeoutMs: limitTable.stopTimeoutMs.default }
+    return (
+      this.link.limits ?? {
+        jsonDepthMax: limitTable.jsonDepthMax.default,
+        stopTimeoutMs: limitTable.stopTimeoutMs.default,
+        watchIdentityMs: limitTable.watchIdentityMs.default,
+      }
+    )
   }
 
   #startReader(role: ReaderRole): ChildSupervisor<ReaderConfig> {

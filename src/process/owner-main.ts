@@ -13,7 +13,6 @@ import type { OpenAppOptions, RunningApp } from '../cluster/open-app.ts'
 import { attributeRejection } from '../owner/batch/unhandled-rejections.ts'
 import { openNode } from '../partitions/open-node.ts'
 import { openPartition } from '../partitions/open-partition.ts'
-import { warnDeprecated } from '../std/options/deprecation.ts'
 import { detach } from '../std/async/detach.ts'
 import { listen } from '../std/diagnostics.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -39,7 +38,6 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   const isFirst = previousOwner === null && launch === undefined
   if (!isFirst) suppressPermissionWarnings()
   const { definition, dataDir, leaveQueue } = await loadConfiguredApp(config)
-  if (isFirst) definition.deprecations.forEach(warnDeprecated)
   keepDataPrivate({ ...definition, dataDir }, config.dataDir === undefined && definition.options.isDataDirDefault)
   const roles: ReaderRole[] = []
   if (definition.queries.size > 0) roles.push('reader')

@@ -6,7 +6,7 @@
  * identities. After one or two more quarters, the next check starts. If that check has not succeeded after the third,
  * the watcher gets no results until it does. After the fourth, the watcher is ended, and can try another node.
  */
-import { type Limits, limitTable } from '../app/options.ts'
+import type { Limits } from '../app/options.ts'
 import type { Link, QueryMessage } from '../link/contract.ts'
 import type { Sender } from '../app/identify-caller.ts'
 import { forward } from '../link/forward.ts'
@@ -57,7 +57,7 @@ export class Subscriptions {
 
   /** The maximum age of a cached identity that may be used for a watcher. */
   get identityAgeMsMax(): number {
-    return (this.#limits().watchIdentityMs ?? limitTable.watchIdentityMs.default) / 4
+    return this.#limits().watchIdentityMs / 4
   }
 
   /** Calls no method of the watcher before it returns. Throws 'stopping' after `close`. */

@@ -4,7 +4,6 @@
  */
 import { randomUUID } from 'node:crypto'
 import type { Definition } from '../app/definition.ts'
-import { limitTable } from '../app/options.ts'
 import { resultTtlMsDefault } from '../app/query.ts'
 import type { WatchMessage } from '../link/contract.ts'
 import type { WatchReply } from '../link/watch-contract.ts'
@@ -106,7 +105,7 @@ export class WatchService {
   }
 
   #dependenciesOf(query: string): WatchedKeyDependencies {
-    const { watchLoadsMax = limitTable.watchLoadsMax.default, watchBytesMax = limitTable.watchBytesMax.default } = this.#app.options
+    const { watchLoadsMax, watchBytesMax } = this.#app.options
     return {
       lifetime: this.#lifetime,
       loads: this.#pacer.createQueue(watchLoadsMax),

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/tools/dev-servers/binaries.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { bank, bankDatabase, start } from '../support/partitions/bank.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { onPostgres, withAccount } from './databases.ts'

@@ -28,6 +28,12 @@ describe('headrace start', () => {
     expect((await node.stop()).code).toBe(0)
   })
 
+  it.each(['1', '2'])('with --edges %s exits with code 2 if a variable looks like a limit but is none', async (edges) => {
+    const words = ['start', flashSale, '--port', '0', '--edges', edges, '--data', join(folder.path, 'misspelled')]
+    const ended = await headrace(words, { environment: { HEADRACE_BATCH_COMMAND_MAX: '64' } })
+    expect([ended.code, ended.stderr]).toEqual([2, expect.stringContaining('HEADRACE_BATCH_COMMANDS_MAX')])
+  })
+
   it('stops when the npx process that started it exits, although npx does not forward signals', async () => {
     const npx = spawn('npx', ['-c', `node ${main} start ${flashSale} --port 0 --data ${join(folder.path, 'npx')} --json`])
     const lines = createInterface({ input: npx.stdout })

@@ -1,7 +1,7 @@
 /** Tests `headrace migrate` on a PostgreSQL database from which a schema tool has dropped Headrace's tables. */
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
-import { serverMissing } from '../../src/tools/dev-servers/binaries.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { accountIn, bank, start } from '../support/partitions/bank.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 import { onPostgres } from './databases.ts'

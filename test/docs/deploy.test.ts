@@ -4,7 +4,7 @@ import path from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { parse, parseAllDocuments } from 'yaml'
 import { limitTable } from '../../src/app/options.ts'
-import { edgeTable, serverTable } from '../../src/edge/options.ts'
+import { edgeTable, serverTable } from '../../src/app/http-limits.ts'
 import { root } from '../structure/tree.ts'
 
 const read = (name: string): string => readFileSync(path.join(root, 'examples/deploy', name), 'utf8')

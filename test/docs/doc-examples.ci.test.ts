@@ -2,7 +2,7 @@
  * Tests that the public functions, handlers and main methods have an example in their doc comments, and that every
  * ```ts block in a doc comment of `src` compiles.
  *
- * An example has no imports. It may use the values that the package exports, unless they are deprecated, and the names
+ * An example has no imports. It may use the values that the package exports, and the names
  * of `doc-examples-prelude.ts`. It is compiled as the body of an async function. The example of a handler is a member of
  * an object instead, and is compiled in that handler's *frame*.
  */
@@ -100,17 +100,14 @@ const program = ts.createProgram([...entries, prelude], options, {
 const checker = program.getTypeChecker()
 
 const exportsOf = (file: string): ts.Symbol[] => checker.getExportsOfModule(moduleOf(program, file) as ts.Symbol)
-const isDeprecated = (node: ts.Node): boolean => ts.getJSDocDeprecatedTag(node) !== undefined
-const declarationsOf = (symbol: ts.Symbol): ts.Node[] =>
-  (resolved(checker, symbol).declarations ?? []).filter((node) => !isDeprecated(node))
+const declarationsOf = (symbol: ts.Symbol): ts.Node[] => resolved(checker, symbol).declarations ?? []
 
-/** Returns the values that an entry point exports and that are not deprecated. */
+/** Returns the values that an entry point exports. */
 const valuesOf = (entry: string): ts.Symbol[] =>
   exportsOf(entry).filter(
     (symbol) =>
       resolved(checker, symbol).flags & ts.SymbolFlags.Value &&
       !symbol.declarations?.some((node) => ts.isTypeOnlyExportDeclaration(node)) &&
-      !symbol.getJsDocTags().some(({ name }) => name === 'deprecated') &&
       declarationsOf(symbol).length > 0,
   )
 

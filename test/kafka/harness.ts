@@ -88,6 +88,8 @@ export const stepTable = (engine: string): string =>
   `create table if not exists step (line ${engine === 'sqlite' ? 'integer' : 'serial'} primary key, id text not null, key text not null, n integer not null)`
 
 export interface Settings extends AppOptions {
+  readonly partitions?: number
+  readonly partitionBy?: string
   readonly log?: Partial<KafkaLogOptions>
   /** If true, each `step` command emits its input as an event to the `events` topic. */
   readonly emits?: boolean

@@ -62,9 +62,7 @@ test.each(Object.entries(mayLoad))('headrace/%s loads only its allowed parts and
   const loaded = loadedBy(`headrace/${entry}`)
   const modules = loaded.filter((url) => url.startsWith(bundle)).flatMap((url) => modulesIn(new URL(url)))
   expect(modules).not.toEqual([])
-  const otherFolders = parts
-    .filter((part) => !may.parts.includes(part))
-    .flatMap((part) => [`${part}/`, `components/${part}/`, `deprecated/${part}/`])
+  const otherFolders = parts.filter((part) => !may.parts.includes(part)).flatMap((part) => [`${part}/`, `components/${part}/`])
   expect(modules.filter((file) => otherFolders.some((folder) => file.startsWith(folder)) && !file.endsWith('contract.js'))).toEqual([])
   const packages = new Set(loaded.flatMap((url) => /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(url)?.[1] ?? []))
   expect([...packages].filter((name) => !may.packages.includes(name))).toEqual([])

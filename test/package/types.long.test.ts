@@ -16,14 +16,11 @@ const engines = [
   ...['DatabaseHandle', 'ParticipantHandle', 'Participant', 'RunDefinition', 'Deployment'],
   ...['MemoryStore', 'MemoryParticipant', 'MemoryLockStore', 'MemorySagaStore', 'MemorySagaLog'],
 ]
-/**
- * Types that are not checked: the members of public types that only Headrace reads, and the union that underlies the
- * deprecated `OutcomeState`.
- */
-const internal = ['ColumnMapping', 'ConnectionBudget', 'Definition', 'Link', 'LocalState', 'Settings', 'OutcomeState']
+/** Types that are not checked: the members of public types that only Headrace reads. */
+const internal = ['ColumnMapping', 'ConnectionBudget', 'Definition', 'Link', 'LocalState', 'Settings']
 /** Types of objects that Headrace creates. Users only pass these objects back, and never construct them. */
 const handles = [
-  ...['App', 'Command', 'Query', 'Table', 'Accepted', 'Database', 'Gateway', 'ServedApp', 'RunningServer', 'Branch'],
+  ...['App', 'Command', 'Query', 'Table', 'Accepted', 'Database', 'ServedApp', 'RunningServer', 'Branch'],
   ...['Queue', 'Locks', 'Cache', 'Namespace', 'Coordinator', 'GlobalTransaction', 'Orchestrator', 'HttpClient'],
 ]
 /**

@@ -4,11 +4,12 @@
  */
 import { join } from 'node:path'
 import Fastify from 'fastify'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { z } from 'zod'
 import { cached, createCache } from '../../src/components/cache/index.ts'
 import { createClient } from '../../src/client/index.ts'
 import { createServer, headrace, serve } from '../../src/edge/index.ts'
+import { memcachedCache } from '../../src/entries/memcached.ts'
 import { MemoryLockStore, MemoryParticipant, memory, memoryLocks, memorySagaLog } from '../../src/entries/memory.ts'
 import { sqlite, sqliteLocks, sqliteQueue, sqliteSagaLog, sqliteTransactions } from '../../src/entries/sqlite.ts'
 import { createTestApp } from '../../src/entries/testing.ts'
@@ -214,6 +215,45 @@ describe('an unknown option is refused with a suggestion of the most similar nam
       ...methodCases((use) => coordinator.transaction({}, (tx) => use(tx.database('stock')))),
     ])
   })
+})
+
+it('a removed option is refused as unknown', async () => {
+  const app = await testApp()
+  const queue = closedAfter(createQueue({ engine: sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }) }))
+  await queue.declare('mail')
+  const stock = await memory('stock', { tables: {} }).connect()
+  const coordinator = closedAfter(await createCoordinator({ deployment: 'test', databases: [stock], recovery: false }))
+  const ofApp = ['queueWaitMsMax', 'queuedCommandsMax', 'queuedBytesMax', 'windowCommandsMax', 'windowBytesMax', 'lanes']
+  const ofConsumer = ['leaseRetryMs', 'partitionsMax', 'unacknowledgedMax']
+  const cases: readonly [what: string, call: (options: object) => unknown, removed: readonly string[]][] = [
+    ['defineApp', (options) => defineApp({ name: 'a', commands: [], ...options }), ofApp],
+    ['createServer', (options) => createServer(app, options), ['bulkRetryMs']],
+    ['serve', (options) => serve(app, { port: 0, ...options }), ['bulkRetryMs']],
+    ['the plugin', (options) => closedAfter(Fastify()).register(headrace, { app, ...options }), ['bulkRetryMs']],
+    ['memcachedCache', (options) => memcachedCache(options), ['server']],
+    ['createQueue', (options) => createQueue({ engine: queue.engine, ...options }), ['locks', 'companion']],
+    ['run', (options) => queue.consumer.run('mail', () => {}, options), ofConsumer],
+    ['runBatch', (options) => queue.consumer.runBatch('mail', () => {}, options), ofConsumer],
+    ['transaction', (options) => coordinator.transaction(options, async () => {}), ['fences']],
+    ['begin', (options) => coordinator.begin(options), ['fences']],
+  ]
+  for (const [what, call, removed] of cases)
+    for (const option of removed)
+      expect.soft(await thrownBy(() => call({ [option]: 2048 })), what).toMatchObject({ code: 'option-unknown', details: { option } })
+})
+
+it('the refusal of a companion queue says that the companion may still store messages', () => {
+  const engine = closedAfter(sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') }))
+  expect(() => createQueue({ engine, companion: engine } as never)).toThrow('may still store delayed messages')
+})
+
+it('an unknown environment variable that looks like a limit is refused by an app, the plugin and the server', async () => {
+  const app = await testApp()
+  const option = 'HEADRACE_BODY_BYTE_MAX'
+  afterTest(() => vi.unstubAllEnvs())
+  vi.stubEnv(option, '2048')
+  for (const call of [newApp, () => closedAfter(Fastify()).register(headrace, { app }), () => serve(app, { port: 0 })])
+    expect.soft(await thrownBy(call), String(call)).toMatchObject({ code: 'option-unknown', details: { option } })
 })
 
 describe('a command fails without retries and emits no event', () => {

@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, describe, expect, onTestFinished, test } from 'vitest'
 import { post, startNode, temporaryFolder } from '../cli/headrace.ts'
 import { freePort } from '../support/dev-servers/servers.ts'
-import { serverTable } from '../../src/edge/options.ts'
+import { serverTable } from '../../src/app/http-limits.ts'
 import { rawClient } from '../http/raw.ts'
 import { nextPart, partsOf } from './processes.ts'
 

@@ -9,6 +9,7 @@ import { connect } from 'node:net'
 import Fastify, { type FastifyInstance } from 'fastify'
 import type { App } from '../../dist/entries/index.js'
 import type { Definition } from '../../dist/app/definition.js'
+import { limitTable } from '../../dist/app/options.js'
 import { identifyCaller } from '../../dist/app/identify-caller.js'
 import { headrace } from '../../dist/edge/index.js'
 import type { RunningApp } from '../../dist/cluster/open-app.js'
@@ -88,7 +89,7 @@ export class Node implements OwnerHost {
 
   /** The watchers of the edge. Use this property in the edge's process, while the node accepts requests. */
   get subscriptions(): Subscriptions {
-    this.#subscriptions ??= new Subscriptions(this.#link as EdgeLink, () => ({}) as never)
+    this.#subscriptions ??= new Subscriptions(this.#link as EdgeLink, () => ({ watchIdentityMs: limitTable.watchIdentityMs.default }))
     return this.#subscriptions
   }
 

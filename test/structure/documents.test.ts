@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest'
 import { pages } from '../../scripts/reference.ts'
 import { errorTable } from '../../src/std/errors/error-table.ts'
 import { limitTable } from '../../src/app/options.ts'
-import { edgeTable, serverTable } from '../../src/edge/options.ts'
+import { edgeTable, serverTable } from '../../src/app/http-limits.ts'
 import { releases } from '../compatibility/releases.ts'
 import { filesOf, packageJson, root, sources } from './tree.ts'
 

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { accept, command, defineApp } from '../../src/entries/index.ts'
 import { postgres } from '../../src/entries/postgres.ts'
-import { serverMissing } from '../../src/tools/dev-servers/binaries.ts'
+import { serverMissing } from '../support/dev-servers/servers.ts'
 import { startForTest, temporaryFolder } from '../support/apps.ts'
 import { newDatabase } from '../support/shared-servers.ts'
 

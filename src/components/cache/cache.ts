@@ -2,7 +2,6 @@
  * A cache with three optional parts: an in-process tier (L1), a store that processes share (L2), and a bus that carries
  * invalidations between the processes.
  */
-import { loadHotKeys, saveHotKeys } from '../../deprecated/cache/hot-keys.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { CacheCore } from './core.ts'
@@ -71,16 +70,6 @@ export class Cache extends Namespace {
   /** Returns the most frequently requested keys, in descending order of frequency. */
   hotKeys(count?: number): HotKey[] {
     return this.#core.hotKeys?.top(count) ?? []
-  }
-
-  /** @deprecated Store the result of `hotKeys()` yourself. */
-  saveHotKeys(): Promise<void> {
-    return saveHotKeys(this.#tiers, this.hotKeys())
-  }
-
-  /** @deprecated Store the result of `hotKeys()` yourself. */
-  savedHotKeys(): Promise<HotKey[]> {
-    return loadHotKeys(this.#tiers)
   }
 
   /** Invalidates all keys, including the keys of every namespace that this process uses. */

@@ -43,9 +43,9 @@ export interface CachePrediction {
   readonly loadsAvoided: number
 }
 
-export function predictCache(run: CacheRun, residency = residencyByReads): CachePrediction {
+export function predictCache(run: CacheRun): CachePrediction {
   const requested = run.keys.filter(({ reads }) => reads > 0)
-  const residentShare = residency(requested, run.capacity)
+  const residentShare = residencyByReads(requested, run.capacity)
   let reads = 0
   let loads = 0
   let misses = 0

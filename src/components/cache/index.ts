@@ -7,7 +7,3 @@ export type { About, CacheOptions, GetOptions, NamespaceOptions, SetOptions } fr
 export { json, type Serializer } from './l2/codec.ts'
 export type { CacheStats } from './stats.ts'
 export type { WarmOptions, WarmProgress, WarmReport } from './warm-up.ts'
-
-export { type CachePlan, type CachePrediction, predictCache, type Workload } from '../../deprecated/cache/hit-ratio-model.ts'
-export { type CacheRun, type CacheRunPrediction, type DrawnKey, predictCacheRun } from '../../deprecated/cache/load-test-prediction.ts'
-export { type Versioned, versioned } from '../../deprecated/cache/versioned.ts'

@@ -37,10 +37,6 @@ export class Tiers {
     return this.#shards !== null
   }
 
-  storeOf(key: string): CircuitBreakerStore | null {
-    return this.#shards?.storeFor(key) ?? null
-  }
-
   share(local: LocalState, options: NamespaceOptions): SharedNamespace | null {
     this.#localStates.set(local.namespace, local)
     if (this.#shards === null) return null

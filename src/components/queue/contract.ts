@@ -24,10 +24,9 @@
  * `QueueCapabilities` has a flag for each feature that an engine may lack.
  */
 import { HeadraceError } from '../../std/errors/errors.ts'
-import type { OldCapabilities } from '../../deprecated/queue/capabilities.ts'
 import type { ScheduleRule } from './schedules/schedule-contract.ts'
 
-export interface QueueCapabilities extends OldCapabilities {
+export interface QueueCapabilities {
   /** True if a lease expires `ttlMs` after its last extension. If false (RabbitMQ), a lease ends when its holder's connection closes. */
   readonly expires: boolean
   /**

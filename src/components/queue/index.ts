@@ -33,6 +33,3 @@ export {
   type RunOptions,
 } from './queue.ts'
 export type { TopicAdmin } from './topic-admin.ts'
-
-export { predictQueue, type QueueModelInput, type QueuePrediction } from '../../deprecated/queue/queue-depth-model.ts'
-export type { LeasedCounts, LeasedGroupCounts, PartitionLocks } from '../../deprecated/queue/options.ts'

@@ -7,7 +7,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, describe, expect, it, vi } from 'vitest'
 import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
-import { Companion } from '../../deprecated/queue/companion.ts'
 import { FencedError } from '../lock/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
 import { deferred } from '../../std/async/deferred.ts'
@@ -700,18 +699,6 @@ describe('an inbox', () => {
     await prune.mock.results[0]?.value
     shop.close()
     expect(prune).toHaveBeenCalledOnce()
-  })
-})
-
-describe('a companion queue', () => {
-  it('starts only one relay for concurrent declarations, even if the first declaration finds no topic', async () => {
-    const { queue, name } = await staged()
-    const run = vi.spyOn(queue.consumer, 'run')
-    await queue.declare(name, { partitions: 1, groups: ['relay'] })
-    const companion = new Companion(queue, queueOf())
-    vi.spyOn(queue, 'topics').mockResolvedValueOnce([])
-    await Promise.all([1, 2, 3].map(() => companion.relay(name)))
-    expect(run).toHaveBeenCalledOnce()
   })
 })
 

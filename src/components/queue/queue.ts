@@ -3,16 +3,6 @@
  * (`queue/contract.ts`). This layer adds batched publishing, consumption in key order, retries, delays and dead
  * letters.
  */
-import { Companion } from '../../deprecated/queue/companion.ts'
-import {
-  type LeasedGroupCounts,
-  type OldQueueOptions,
-  oldQueueOptions,
-  type OldRunOptions,
-  oldRunOptions,
-  withLeased,
-} from '../../deprecated/queue/options.ts'
-import { renameOldOptionsWithWarning } from '../../std/options/deprecation.ts'
 import { listen, publish } from '../../std/diagnostics.ts'
 import { isLog } from '../log/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -23,6 +13,7 @@ import { withAbort } from '../../std/async/timeout.ts'
 import type { OnFull } from './producer/publish-batcher.ts'
 import {
   checkQueueName,
+  type GroupCounts,
   groupUnknown,
   type NewMessage,
   queueClosed,
@@ -53,7 +44,7 @@ import { type Schedule, Schedules } from './schedules/schedules.ts'
 import { type Published, TopicProducer } from './producer/topic-producer.ts'
 import { createTopicAdmin, type TopicAdmin } from './topic-admin.ts'
 
-export interface QueueOptions extends Optional<QueueLimits>, OldQueueOptions {
+export interface QueueOptions extends Optional<QueueLimits> {
   /** The engine, such as `sqliteQueue(…)` or `postgresQueue(…)`. Closing the queue also closes the engine. */
   readonly engine: QueueEngine
   /**
@@ -82,7 +73,7 @@ export interface DeclareOptions {
   readonly reusesIds?: boolean | undefined
 }
 
-export interface RunOptions extends Optional<ConsumerLimits>, OldRunOptions {
+export interface RunOptions extends Optional<ConsumerLimits> {
   /** The consumer group that this consumer belongs to. Default: 'default'. */
   readonly group?: string | undefined
   /** The number of messages per partition to hold in memory. Default: tuned from measurements, up to `prefetchMax`. */
@@ -174,7 +165,7 @@ export interface Queue extends AsyncDisposable {
    */
   schedule(name: string, schedule: Schedule): Promise<void>
   /** Returns the queue depth and message age for each group of every topic that this queue has declared or used. */
-  counts(): Promise<LeasedGroupCounts[]>
+  counts(): Promise<GroupCounts[]>
   /** Closes the consumers gracefully, waits for the messages that are in flight to the engine, and then closes the engine. */
   close(): Promise<void>
 }
@@ -222,7 +213,6 @@ class MessageQueue implements Queue {
   readonly #engineLifetime = new Lifetime(queueClosed)
   readonly #consumptions = new Set<Consumption>()
   readonly #schedules: Schedules
-  readonly #companion: Companion | null
   readonly #depthPoller = new DepthPoller()
 
   constructor(options: QueueOptions) {
@@ -233,7 +223,14 @@ class MessageQueue implements Queue {
       )
     if (typeof options?.engine?.declare !== 'function')
       throw new HeadraceError('option-invalid', 'createQueue needs an engine, such as sqliteQueue({ file }).')
-    checkNames('createQueue', renameOldOptionsWithWarning('of createQueue', options, oldQueueOptions), queueOptionNames)
+    // A user who simply removed this option would leave stored messages behind.
+    if ('companion' in options)
+      throw new HeadraceError(
+        'option-unknown',
+        "createQueue has no option 'companion'. The companion may still store delayed messages: forward them as docs/operate/upgrading.md shows, and remove the option.",
+        { details: { option: 'companion' } },
+      )
+    checkNames('createQueue', options, queueOptionNames)
     const { onFull = 'refuse', engine } = options
     if (onFull !== 'refuse' && onFull !== 'wait') throw new HeadraceError('option-invalid', "onFull must be 'refuse' or 'wait'.")
     this.#options = options
@@ -241,7 +238,6 @@ class MessageQueue implements Queue {
     this.#onFull = onFull
     this.engine = engine
     const onError = (error: HeadraceError): void => notifyError(options.onError, error)
-    this.#companion = options.companion === undefined ? null : new Companion(createQueue({ engine: options.companion, onError }), this)
     this.#schedules = new Schedules({
       append: (...due) => this.#appendDue(...due),
       onError,
@@ -281,7 +277,6 @@ class MessageQueue implements Queue {
     }
     this.#lifetime.throwIfClosed()
     this.#topics.set(name, Promise.resolve(this.#register(name, topic)))
-    await this.#companion?.relay(name)
     return createTopicAdmin(topic)
   }
 
@@ -298,8 +293,8 @@ class MessageQueue implements Queue {
     await this.#schedules.add(name, schedule)
   }
 
-  async counts(): Promise<LeasedGroupCounts[]> {
-    const counts: LeasedGroupCounts[] = []
+  async counts(): Promise<GroupCounts[]> {
+    const counts: GroupCounts[] = []
     // Query the topics one at a time, so that monitoring does not use up all connections to the engine.
     for (const entry of [...this.#topics.values()]) counts.push(...(await this.#countsOf(entry)))
     return counts
@@ -316,7 +311,7 @@ class MessageQueue implements Queue {
   async #close(): Promise<void> {
     this.engine.endUpgrade?.()
     try {
-      await Promise.all([this.#schedules.close(), ...[...this.#consumptions].map((each) => each.close()), this.#companion?.close()])
+      await Promise.all([this.#schedules.close(), ...[...this.#consumptions].map((each) => each.close())])
     } finally {
       await Promise.allSettled(this.#topics.values())
       await Promise.all([...this.#opened.values()].map(({ producer }) => producer.close()))
@@ -375,9 +370,8 @@ class MessageQueue implements Queue {
     await entry.appendDue(name, at.getTime(), withJobIdentity(due, entry, 'due'), rule)
   }
 
-  async #run(name: string, handler: BatchHandler, runOptions: RunOptions): Promise<Consumption> {
+  async #run(name: string, handler: BatchHandler, options: RunOptions): Promise<Consumption> {
     this.#lifetime.throwIfClosed()
-    const options = renameOldOptionsWithWarning('of a consumer', runOptions, oldRunOptions)
     checkNames('run', options, runOptionNames)
     const { group = defaultGroup, prefetch } = options
     checkQueueName('group', group)
@@ -404,12 +398,12 @@ class MessageQueue implements Queue {
     return consumption
   }
 
-  async #countsOf(entry: Promise<OpenedTopic>): Promise<LeasedGroupCounts[]> {
+  async #countsOf(entry: Promise<OpenedTopic>): Promise<GroupCounts[]> {
     const topic = (await entry.catch(() => null))?.topic
     if (topic === undefined) return []
-    const counts: LeasedGroupCounts[] = []
+    const counts: GroupCounts[] = []
     for (const group of await topic.groups())
-      counts.push({ topic: topic.name, group, paused: await topic.isPaused(group), partitions: withLeased(await topic.counts(group)) })
+      counts.push({ topic: topic.name, group, paused: await topic.isPaused(group), partitions: await topic.counts(group) })
     return counts
   }
 

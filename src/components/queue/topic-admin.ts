@@ -1,7 +1,6 @@
 /** Implements the administration API of a topic. Its methods apply defaults and then call the engine. */
 import { checkNames } from '../../std/options/bounds.ts'
-import { type LeasedCounts, withLeased } from '../../deprecated/queue/options.ts'
-import { type DeadMessage, type QueueMessage, type QueueTopic, sharedPartition, defaultGroup } from './contract.ts'
+import { type DeadMessage, type PartitionCounts, type QueueMessage, type QueueTopic, sharedPartition, defaultGroup } from './contract.ts'
 import { timeOf } from './message.ts'
 import type { MessageStatus } from './status/status-contract.ts'
 import { statusOf, type StatusOptions } from './status/status.ts'
@@ -9,7 +8,7 @@ import { statusOf, type StatusOptions } from './status/status.ts'
 /** The methods with which an operator inspects and manages a topic. If a group is omitted, the group 'default' is used. */
 export interface TopicAdmin {
   groups(): Promise<string[]>
-  counts(group?: string): Promise<LeasedCounts[]>
+  counts(group?: string): Promise<PartitionCounts[]>
   /**
    * Returns the next messages of a partition without consuming them. The default is the shared partition, which holds
    * the messages without a key.
@@ -68,7 +67,7 @@ const pageMax = 1_000
 export function createTopicAdmin(topic: QueueTopic): TopicAdmin {
   return {
     groups: () => topic.groups(),
-    counts: async (group = defaultGroup) => withLeased(await topic.counts(group)),
+    counts: (group = defaultGroup) => topic.counts(group),
     async peek(options = {}) {
       checkNames('peek', options, ['group', 'partition', 'limit'])
       const { group = defaultGroup, partition = sharedPartition, limit = 10 } = options

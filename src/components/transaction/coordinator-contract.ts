@@ -1,7 +1,6 @@
 /** The public interface of a transaction coordinator: its options, transactions, recovery and in-doubt transactions. */
 import type { Database, DatabaseHandle } from '../../databases/contract.ts'
 import type { BranchEnd, PartitionEpoch } from '../../databases/participant-contract.ts'
-import type { OldBeginOptions, Site } from '../../deprecated/transaction/deployment-aliases.ts'
 import type { Optional } from '../../std/options/optional-members-type.ts'
 import type { TransactionClock } from './clock.ts'
 import type { Doubt, DoubtVerdict } from './coordinator/in-doubt.ts'
@@ -52,7 +51,7 @@ export type OpenedDatabases<Given extends DatabasesGiven> = Given extends readon
   ? { readonly [K in Name]: Database }
   : { readonly [K in keyof Given]: Database }
 
-export interface BeginOptions extends OldBeginOptions {
+export interface BeginOptions {
   /** The names of the databases that the transaction may use. Default: all databases. */
   readonly databases?: readonly string[] | undefined
   /**
@@ -118,8 +117,6 @@ export interface Transaction<Given extends DatabasesGiven = readonly string[]> {
 
 export interface Coordinator extends AsyncDisposable {
   readonly deployment: Deployment
-  /** @deprecated Use `deployment`. */
-  readonly site: Site
   /**
    * Runs `run` in one global transaction, commits it in all databases, and returns the result of `run`.
    *

@@ -77,9 +77,7 @@ export function addAdminRoutes(fastify: FastifyInstance, { link, edge, pluginPre
 
   fastify.get('/status', async () => {
     const [{ name, dataDir }, status] = await Promise.all([link.describe(), link.operations.status()])
-    // `queued` and `queuedBytes` are deprecated aliases of `waiting` and `waitingBytes`.
-    const counts = { ...status.counts, queued: status.counts.waiting, queuedBytes: status.counts.waitingBytes }
-    return { app: name, pid: process.pid, node: process.version, dataDir, ...status, counts }
+    return { app: name, pid: process.pid, node: process.version, dataDir, ...status }
   })
   const { operations } = forward(() => link)
   const report = singleFlight(() => diagnose(operations))

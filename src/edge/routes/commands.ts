@@ -9,7 +9,7 @@
  * Every write passes through this code, so it is minimal: a request needs one callback object and no promise.
  */
 import type { FastifyReply } from 'fastify'
-import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
+import { refuseNamedTenant } from '../admission/named-tenant.ts'
 import { type Caller, type CommandAddress, leave, type Settled, type Taken } from '../../link/contract.ts'
 import type { Sender } from '../../app/identify-caller.ts'
 import { ioTimeout } from '../../std/async/io-timeout.ts'

@@ -5,7 +5,7 @@
  * this node. A late response makes the client resend its commands, so refusals of probes are paced apart from all others.
  */
 import type { FastifyReply, FastifyRequest } from 'fastify'
-import { refuseNamedTenant } from '../../deprecated/edge/tenant.ts'
+import { refuseNamedTenant } from '../admission/named-tenant.ts'
 import type { CommandAddress } from '../../link/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type QueryParameters, textOf } from './admin-parameters.ts'

@@ -11,7 +11,7 @@ import { consoleRoutes } from '../console/routes.ts'
 import type { Edge } from '../edge.ts'
 import { listen } from './listen.ts'
 import { withoutSchemas } from './schemaless-fastify-options.ts'
-import { serverTable } from '../options.ts'
+import { serverTable } from '../../app/http-limits.ts'
 import { withoutRequestLog } from './request-log.ts'
 import { handleAllErrors, refuseUnknownRoutes, registerOperatorRoutes } from '../routes/routes.ts'
 

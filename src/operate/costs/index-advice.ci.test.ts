@@ -3,7 +3,7 @@ import { z } from 'zod'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { type Engine, openDatabase } from '../../../test/support/tables.ts'
-import { serverMissing } from '../../tools/dev-servers/binaries.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { accept, command, defineApp, query, table } from '../../entries/index.ts'
 
 interface Bid {

@@ -7,7 +7,6 @@
  * refused (see `health-metrics.ts`).
  */
 import { Gauge, Registry } from 'prom-client'
-import { addOldMetrics } from '../../deprecated/operate/metrics.ts'
 import { type DiagnosticEvents, listen } from '../../std/diagnostics.ts'
 import type { OwnerStatus } from '../../link/contract.ts'
 import type { HealthMetrics } from '../../link/health-contract.ts'
@@ -68,7 +67,6 @@ export function createMetrics(source: MetricsSource, partition?: number): Metric
     cache.close,
   ]
   const updateStateGauges = stateGauges(stateRegistry)
-  addOldMetrics(stateRegistry)
   new Gauge({ name: 'headrace_batch_commands_max', help: 'Maximum number of commands in one batch.', registers: [stateRegistry] }).set(
     source.options.batchCommandsMax,
   )

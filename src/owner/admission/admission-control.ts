@@ -2,7 +2,7 @@
  * Counts the waiting work, and decides whether another command can be admitted. The decision is based on the amount of
  * waiting work and not on response times, because batching increases response times on purpose.
  */
-import { type Limits, limitTable } from '../../app/options.ts'
+import type { Limits } from '../../app/options.ts'
 import type { DeadLetter, HomeCounts, LiveCounts } from '../../home/contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { ThroughputEstimator } from './throughput-estimator.ts'
@@ -49,9 +49,9 @@ export class AdmissionControl {
     this.bytesInHome = counts.waitingBytes
     this.parked = counts.parked
     this.#parkedBytes = (counts.waitingBytes * counts.parked) / (counts.waiting || 1)
-    this.deadEventsMax = limits.deadEventsMax ?? limitTable.deadEventsMax.default
-    this.scheduledMax = limits.scheduledMax ?? limitTable.scheduledMax.default
-    this.deadLettersMax = limits.deadLettersMax ?? limitTable.deadLettersMax.default
+    this.deadEventsMax = limits.deadEventsMax
+    this.scheduledMax = limits.scheduledMax
+    this.deadLettersMax = limits.deadLettersMax
   }
 
   get outcomes(): number {

@@ -9,7 +9,7 @@
  * Later arrivals can make a request wait longer than was expected. A request that has waited beyond the limit is
  * *overdue*. Overdue requests get half of each batch, oldest first.
  */
-import { type Limits, limitTable } from '../../app/options.ts'
+import type { Limits } from '../../app/options.ts'
 import type { Priority } from '../../components/queue/contract.ts'
 import { entryOf } from '../../std/collections/entry-of.ts'
 import { FifoSet } from '../../std/collections/fifo-set.ts'
@@ -50,7 +50,7 @@ export class WaitingRoom implements Iterable<CommandState> {
 
   constructor(limits: Limits, admission: AdmissionControl) {
     this.#limits = limits
-    this.#waitMsMax = limits.waitingRoomMsMax ?? limitTable.waitingRoomMsMax.default
+    this.#waitMsMax = limits.waitingRoomMsMax
     this.#admission = admission
     const refusal = (reason: string): HeadraceError =>
       new HeadraceError('queue-slow', `${reason} Send the command again after the pause.`, { retryAfterMs: 1_000 })

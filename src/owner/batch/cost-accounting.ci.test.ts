@@ -5,7 +5,7 @@ import { collectEvents, startForTest, temporaryFolder } from '../../../test/supp
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { openDatabase, type Step, startSteps } from '../../../test/support/tables.ts'
 import { accept, command, defineApp, table } from '../../entries/index.ts'
-import { serverMissing } from '../../tools/dev-servers/binaries.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 
 interface Stock {
   id: number

@@ -3,7 +3,7 @@
  * which the commands ran. `sendBytesMax` bounds their size for each command, and for the whole batch.
  */
 import type { Accepted, AnyCommand } from '../../app/command.ts'
-import { type Limits, limitTable } from '../../app/options.ts'
+import type { Limits } from '../../app/options.ts'
 import { byTenant } from '../../app/routing.ts'
 import type { StoredEvent } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
@@ -45,7 +45,7 @@ export class SentMessages {
 
   constructor(context: SentMessagesContext) {
     this.#context = context
-    this.#bytesMax = context.limits.sendBytesMax ?? limitTable.sendBytesMax.default
+    this.#bytesMax = context.limits.sendBytesMax
   }
 
   /** True if `verify` has something to check. */

@@ -258,12 +258,6 @@ export const errorTable = Object.freeze({
     'Use the alternative that the message names. Run maintenance statements in perform.',
   ),
   'epoch-outdated': entry(503, true, 'A newer owner has taken over', 'Stop this node. The newer owner continues the work.'),
-  'data-partitions': entry(
-    500,
-    false,
-    'The data directory has a different number of partitions',
-    'No action is needed. Headrace never throws this code.',
-  ),
   'data-in-use': entry(503, true, "The app's files are in use", 'Stop the other node, or start this node with different files.'),
   'queue-differs': entry(
     500,

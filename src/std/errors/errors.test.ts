@@ -31,8 +31,7 @@ describe('the error table', () => {
       .filter((file) => file.endsWith('.ts') && !/\.test(-d)?\.ts$/.test(file) && !file.endsWith('std/errors/error-table.ts'))
       .map((file) => readFileSync(join(source, file), 'utf8'))
     const unused = entries.map(([code]) => code).filter((code) => !texts.some((text) => text.includes(`'${code}'`)))
-    // This error code stays in the table because programs written for older releases may still refer to it.
-    expect(unused).toEqual(['data-partitions'])
+    expect(unused).toEqual([])
   })
 })
 

@@ -54,18 +54,7 @@ export async function startKafka(options: KafkaServerOptions = {}): Promise<Serv
   return startBroker(1, [await freePort()], options)
 }
 
-/** Starts a cluster of Kafka brokers. Each topic has one replica per broker, and a write needs a majority of the replicas. */
-export async function startKafkaCluster(brokers: number): Promise<Server[]> {
-  const controllers = await Promise.all(Array.from({ length: brokers }, freePort))
-  const started = await Promise.allSettled(controllers.map((_, index) => startBroker(index + 1, controllers, {})))
-  const servers = started.flatMap((each) => (each.status === 'fulfilled' ? [each.value] : []))
-  const failure = started.find((each) => each.status === 'rejected')
-  if (failure === undefined) return servers
-  await Promise.all(servers.map((server) => server.stop()))
-  throw failure.reason
-}
-
-async function startBroker(id: number, controllers: readonly number[], options: KafkaServerOptions): Promise<Server> {
+export async function startBroker(id: number, controllers: readonly number[], options: KafkaServerOptions): Promise<Server> {
   const java = programPath('java')
   const jars = ['-cp', [await classPath(kafkaArtifacts), options.plugins ?? []].flat().join(delimiter)]
   const configure = (directory: string, port: number): string => {

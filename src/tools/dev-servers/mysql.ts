@@ -14,10 +14,6 @@ import { fillDataFolder } from './data-template.ts'
 /** Returns the path of the MySQL binary that tests start instead of MariaDB, or null if tests use MariaDB. */
 export const mysqld = (): string | null => process.env['HEADRACE_MYSQLD'] || null
 
-/** Returns a suffix for the name of a test that needs this server. It says why the test is skipped, or is empty. */
-export const onlyOn = (server: 'MariaDB' | 'MySQL'): string =>
-  (server === 'MySQL') === (mysqld() !== null) ? '' : ` (skipped: only on ${server})`
-
 /** Arguments that make MySQL small and quick to start. As in MariaDB, the binary log and TLS are off unless a test enables them. */
 export const mysqldArgs: readonly string[] = [
   '--skip-log-bin',

@@ -1,7 +1,7 @@
 /** Tests `createTestApp` for apps with partitions. By default, a test app runs one partition, which has all rows. */
 import { expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { serverMissing } from '../dev-servers/binaries.ts'
+import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { accountIn, bank } from '../../../test/support/partitions/bank.ts'
 import { createTestApp } from './test-app.ts'
 

@@ -13,7 +13,7 @@ import { insertHome, selectHomeUnlocked } from '../../../src/home/postgres/state
 import { initialRotation } from '../../../src/home/postgres/table-rotation.ts'
 import { newFolder, rowsIn, tamper } from '../../support/home/sqlite/homes.ts'
 import { homesIn } from '../../../src/home/sqlite/read-only-home.ts'
-import { serverMissing } from '../../../src/tools/dev-servers/binaries.ts'
+import { serverMissing } from '../../support/dev-servers/servers.ts'
 import { headrace, onlyDocument, post, startNode } from '../../cli/headrace.ts'
 import { isNightly, nightly } from '../../support/tiers.ts'
 import { everyPair } from '../../support/every-pair.ts'

@@ -5,7 +5,7 @@
 import { cpSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { serverMissing } from '../../../src/tools/dev-servers/binaries.ts'
+import { serverMissing } from '../../support/dev-servers/servers.ts'
 import { newFolder } from '../../support/home/sqlite/homes.ts'
 import { skipSuffix } from '../../crash/disk.ts'
 import { newDatabase } from '../../support/shared-servers.ts'

@@ -169,11 +169,17 @@ describe('a SQLite queue file stored by 0.1.0', () => {
     expect(all()).toEqual(before)
   })
 
-  it('still delivers the delayed messages that it stored as a companion queue', async () => {
-    const relayed: string[] = []
-    const queue = queueOn(sqliteQueue({ file: storedFile(release, 'queues/companion.sqlite') }))
-    await queue.consumer.run('orders', ({ id }) => void relayed.push(id), { group: 'relay' })
-    await expect.poll(() => relayed).toEqual(['delayed'])
+  it('forwards the delayed messages that it stored as a companion queue, as docs/operate/upgrading.md shows', async () => {
+    const queue = queueOn(sqliteQueue({ file: `${temporaryFolder()}/queue.sqlite` }))
+    await queue.declare('orders', { partitions: 3 })
+    const companion = queueOn(sqliteQueue({ file: storedFile(release, 'queues/companion.sqlite') }))
+    for (const topic of await companion.topics()) {
+      const forward = ({ value, key, id, headers }: Delivery) => queue.producer.publish(topic, value, { key, id, headers })
+      await companion.consumer.run(topic, forward, { group: 'relay', retries: 1_000 })
+    }
+    const delivered: Delivery[] = []
+    await queue.consumer.run('orders', (delivery) => void delivered.push(delivery))
+    await expect.poll(() => delivered).toMatchObject([{ id: 'delayed', key: 'd', value: { id: 'delayed' }, headers: { type: 'order' } }])
   })
 
   it("receives each event of an app in the partition that already holds the event's key", async () => {

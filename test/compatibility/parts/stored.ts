@@ -3,7 +3,7 @@ import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'nod
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { describe, onTestFinished } from 'vitest'
-import { type ServerKind, serverMissing } from '../../../src/tools/dev-servers/binaries.ts'
+import { type ServerKind, serverMissing } from '../../support/dev-servers/servers.ts'
 import { newDatabase } from '../../support/shared-servers.ts'
 import { runSql } from '../dumps.ts'
 import { makePrivate } from '../permissions.ts'

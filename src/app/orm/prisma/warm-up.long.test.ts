@@ -32,7 +32,7 @@ const appOf = (partitions: number): string => `
   const partitionBy = ${partitions > 1 ? "'id'" : 'undefined'}
   export default defineApp({
     name: 'warm',
-    partitions: ${partitions},
+    partitions: ${partitions > 1 ? partitions : 'undefined'},
     commands: [command('seen', { input: z.object({ id: z.string() }), key: ({ id }) => id, partitionBy, databases: { shop }, run: () => accept(isEager() ? 'still eager' : seen) })],
     queries: [query('seen', { input: z.object({ id: z.string() }), partitionBy, databases: { shop }, load: () => seen })],
   })`

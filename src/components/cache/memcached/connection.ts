@@ -13,12 +13,11 @@ import { createHash } from 'node:crypto'
 import { MemcacheClient } from 'memcache-client'
 import { serverName, tlsOptions, tlsFailure } from '../../../connections/tls.ts'
 import { parseServerUrl } from '../../../connections/url.ts'
-import { type OldMemcachedOptions, withoutServer } from '../../../deprecated/cache/memcached.ts'
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 
-export interface MemcachedOptions extends OldMemcachedOptions {
+export interface MemcachedOptions {
   /** The URL of the server. Add `?sslmode=require` for TLS. Default: memcached://127.0.0.1:11211 */
   readonly url?: string | undefined
   /** The prefix of every key: 1 to 32 letters, digits, `:`, `_`, `.` or `-`. Default: 'headrace:' */
@@ -50,8 +49,7 @@ export class MemcachedConnection {
   readonly #timeoutMs: number
   #closed = false
 
-  constructor(rawOptions: MemcachedOptions) {
-    const options = withoutServer(rawOptions)
+  constructor(options: MemcachedOptions) {
     checkNames('memcachedCache', options, ['url', 'prefix', 'timeoutMs', 'connectionsMax', 'itemBytesMax'])
     const { url = 'memcached://127.0.0.1:11211', prefix = 'headrace:', timeoutMs = 1_000, connectionsMax = 2 } = options
     const server = /^memcached:\/\/([A-Za-z0-9._-]+:\d{1,5})(\?|$)/.exec(url)?.[1]

@@ -42,7 +42,6 @@ import { appendedOf, messageFromRow, messageToRow } from './rows.ts'
 import { recordChanged } from './schedule-sql.ts'
 import { callInTransaction } from './user-transaction.ts'
 import { Poller } from './poller.ts'
-import { withOldCapabilities } from '../../../deprecated/queue/capabilities.ts'
 
 export interface PostgresQueueOptions extends SchemaOptions, PoolerOptions {
   /** The connection URL, in the form `postgres://user:password@host:port/database`. */
@@ -55,7 +54,7 @@ export interface PostgresQueueOptions extends SchemaOptions, PoolerOptions {
   readonly connectionsMax?: number | undefined
 }
 
-export const postgresQueueCapabilities: QueueCapabilities = withOldCapabilities({
+export const postgresQueueCapabilities: QueueCapabilities = Object.freeze({
   expires: true,
   dedupes: true,
   exactBounds: true,

@@ -30,12 +30,11 @@ import { Publisher } from './publishing/publisher.ts'
 import { RabbitmqTopic } from './topic.ts'
 import { declareTopic, reusesIdsName } from './topology.ts'
 import { checkNotUpgrading, upgradeTopic, warnOfOldQueues } from './upgrade.ts'
-import { withOldCapabilities } from '../../../deprecated/queue/capabilities.ts'
 
 /** How long `close` waits for the broker to confirm the messages that the engine is moving between queues. */
 const closeFlushMs = 2_000
 
-export const rabbitmqQueueCapabilities: QueueCapabilities = withOldCapabilities({
+export const rabbitmqQueueCapabilities: QueueCapabilities = Object.freeze({
   expires: false,
   dedupes: false,
   exactBounds: false,

@@ -33,7 +33,6 @@ import { openQueueFile } from './file.ts'
 import type { LeaseHost, WakeScope } from './lease.ts'
 import { QueueStore } from './store.ts'
 import { SqliteTopic } from './topic.ts'
-import { withOldCapabilities } from '../../../deprecated/queue/capabilities.ts'
 
 export interface SqliteQueueOptions {
   /**
@@ -52,7 +51,7 @@ export interface SqliteQueueOptions {
   readonly cacheKiB?: number | undefined
 }
 
-export const sqliteQueueCapabilities: QueueCapabilities = withOldCapabilities({
+export const sqliteQueueCapabilities: QueueCapabilities = Object.freeze({
   expires: true,
   dedupes: true,
   exactBounds: true,

@@ -41,8 +41,6 @@ import { openDeployment, type Deployment } from './deployment-databases.ts'
 import { pauseUnlessAborted } from '../combine-signals.ts'
 import { StatsCollector, type TransactionStats } from './stats-collector.ts'
 import { runCallback } from './transaction-scope.ts'
-import { oldBeginOptions, type Site, siteOf } from '../../../deprecated/transaction/deployment-aliases.ts'
-import { renameOldOptionsWithWarning } from '../../../std/options/deprecation.ts'
 
 /** A commit whose response was lost is not retried, because that commit may have succeeded. */
 const transientCodes: ReadonlySet<string> = new Set([
@@ -136,7 +134,6 @@ function isInsideCallback(coordinator: Coordinator): boolean {
 
 class OpenCoordinator implements AppCoordinator {
   readonly deployment: Deployment
-  readonly site: Site
   readonly #limits: CoordinatorLimits
   readonly #home: string | null
   readonly #dependencies: TransactionDependencies
@@ -152,7 +149,6 @@ class OpenCoordinator implements AppCoordinator {
   constructor(deployment: Deployment, limits: CoordinatorLimits, options: CoordinatorOptions) {
     const { clock = processClock, random = Math.random, node = 'n', epoch, randomInt, home = null, isRetired = () => false } = options
     this.deployment = deployment
-    this.site = siteOf(deployment)
     this.#limits = limits
     this.#home = home
     this.#random = random
@@ -216,10 +212,9 @@ class OpenCoordinator implements AppCoordinator {
   }
 
   async transaction<T, const Given extends DatabasesGiven = readonly string[]>(
-    rawOptions: TransactionOptions<Given>,
+    options: TransactionOptions<Given>,
     run: (tx: Transaction<Given>) => Promise<T>,
   ): Promise<T> {
-    const options = renameOldOptionsWithWarning('of a transaction', rawOptions, oldBeginOptions)
     checkNames('transaction', options, [...beginOptionNames, 'retriesMax'])
     if (typeof run !== 'function')
       throw new HeadraceError('option-invalid', 'transaction() needs a function: transaction(options, async (tx) => …).')
@@ -260,8 +255,7 @@ class OpenCoordinator implements AppCoordinator {
     }
   }
 
-  begin(rawOptions: BeginOptions = {}): Promise<GlobalTransaction> {
-    const options = renameOldOptionsWithWarning('of a transaction', rawOptions, oldBeginOptions)
+  begin(options: BeginOptions = {}): Promise<GlobalTransaction> {
     checkNames('begin', options, beginOptionNames)
     return this.#begin(options, 0)
   }

@@ -4,7 +4,7 @@
  */
 import { type Command, Option } from 'commander'
 import { resolveNumbers } from '../../../app/options.ts'
-import { edgeTable, serverTable } from '../../../edge/options.ts'
+import { edgeTable, serverTable } from '../../../app/http-limits.ts'
 import { readBacklogLimit, readOpenFilesLimit } from '../../../std/os/socket-limits.ts'
 import { type Finding, type Level, type Report, reportOf } from '../../../link/doctor-report-contract.ts'
 import { pluralize } from '../../../std/text/format.ts'

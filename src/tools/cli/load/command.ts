@@ -1,6 +1,5 @@
 /** Defines `headrace load`, which sends many commands and queries to a running node and reports the results. */
 import { type Command, Option } from 'commander'
-import { addOldLoadFlags } from '../../../deprecated/cli/load.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { parseAddress, headerOption, parseDuration, parseFraction, integerParser } from '../shell/flags.ts'
@@ -58,7 +57,7 @@ function collectAddress(text: string, previous: readonly string[]): readonly str
 }
 
 export function addLoad(program: Command): void {
-  const command = program
+  program
     .command('load')
     .description('send many commands and queries and report the results')
     .argument('[command]', 'the name of the command, such as order.buy')
@@ -69,11 +68,11 @@ export function addLoad(program: Command): void {
         .argParser(collectAddress),
     )
     .addOption(headerOption())
-    .option('--input <template>', 'an expression that returns each input')
+    .option('--input <expression>', 'an expression that returns each input')
     .option('--generator <file>', 'a module that generates the inputs')
     .option('--from <file>', 'a file of inputs, one per line; - is stdin')
     .option('--query <name>', 'a query to send alongside the command, or alone, such as stock.left')
-    .option('--query-input <template>', "an expression that returns the query's parameters (default: taken from the inputs)")
+    .option('--query-input <expression>', "an expression that returns the query's parameters (default: taken from the inputs)")
     .option('--queries-per-command <n>', 'number of queries for each command (default: 1)', integerParser(1, 10_000))
     .option(
       '-n, --requests <n>',
@@ -104,5 +103,4 @@ export function addLoad(program: Command): void {
         (await import('./run-load-test.ts')).load(terminal, options, args[0] ?? null),
       ),
     )
-  addOldLoadFlags(command)
 }

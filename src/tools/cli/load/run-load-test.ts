@@ -1,13 +1,11 @@
 /** Implements `headrace load`: generates the load and prints the results. */
 import { randomBytes } from 'node:crypto'
-import { type OldLoadFlags, withoutOldLoadFlags } from '../../../deprecated/cli/load.ts'
 import { formatCount, formatDuration, pluralize } from '../../../std/text/format.ts'
 import { createRandom, type Random } from '../../../std/random.ts'
 import { interruption } from '../shell/shutdown-signals.ts'
 import { exitCodes, usageError } from '../shell/exit-codes.ts'
 import type { HeaderFields } from '../shell/flags.ts'
 import { showProgress } from '../shell/progress.ts'
-import { refuseTenant } from '../shell/node-requests.ts'
 import type { Terminal } from '../shell/terminal.ts'
 import { cacheStatistics } from './cache-statistics.ts'
 import { type LoadResult, runLoad } from './load-generator.ts'
@@ -23,7 +21,7 @@ import { bulkSender, mixedSender, querySender, type Sender, singleSender } from 
 import { isClean, isReadClean, ResponseStatistics } from './response-statistics.ts'
 import { createTransport, type Transport } from './transport.ts'
 
-export interface LoadFlags extends InputFlags, OldLoadFlags {
+export interface LoadFlags extends InputFlags {
   /** A single URL, or one URL for each node. */
   readonly url: readonly string[]
   readonly header?: HeaderFields
@@ -55,9 +53,7 @@ interface RequestMix {
   readonly perCommand: number
 }
 
-export async function load(terminal: Terminal, flags: LoadFlags, command: string | null): Promise<number> {
-  refuseTenant(flags.tenant)
-  const options = withoutOldLoadFlags(flags)
+export async function load(terminal: Terminal, options: LoadFlags, command: string | null): Promise<number> {
   const mix = parseMix(options, command)
   const seed = options.seed ?? randomBytes(4).readUInt32BE()
   const random = createRandom(seed)

@@ -1,10 +1,10 @@
 /** Defines `headrace outcomes get`, which shows the outcome of a command. */
 import { Option, type Command } from 'commander'
 import { wrapAction } from '../shell/subcommand-runner.ts'
-import { CliError, exitCodes, exitCodesHelp } from '../shell/exit-codes.ts'
+import { CliError, exitCodes, exitCodesHelp, usageError } from '../shell/exit-codes.ts'
 import { parseAddress, type HeaderFields, headerOption } from '../shell/flags.ts'
 import { localOutcome } from '../shell/home-reader.ts'
-import { requestNodeJson, defaultUrl, refuseTenant } from '../shell/node-requests.ts'
+import { requestNodeJson, defaultUrl } from '../shell/node-requests.ts'
 import { formatTable } from '../shell/terminal.ts'
 
 interface Options {
@@ -104,7 +104,11 @@ async function fetchOutcome(
   try {
     if (Object.keys(header).length > 0) {
       // The headers are a caller's credentials, which determine the tenant.
-      refuseTenant(tenant)
+      if (tenant !== undefined && tenant !== 'default')
+        throw usageError(
+          'A client cannot choose its tenant in a request to a node.',
+          "Instead of --tenant, send the credentials that the app's `identify` expects, such as -H 'Authorization: Bearer …'.",
+        )
       return await asCaller()
     }
     // The operations port has no routes for callers, and the default tenant of an app without `identify` needs no operator.

@@ -151,7 +151,6 @@ export function addQueue(program: Command): void {
         .argParser(parseDuration)
         .default(1_000, '1s'),
     )
-    .option('--ages', "has no effect: RabbitMQ cannot report a message's age without delivering the message")
     .option('--watch', 'refresh until interrupted')
     .addHelpText('after', listHelp)
     .action(

@@ -65,8 +65,7 @@ async function requireGroups(topics: readonly QueueTopic[], only: readonly strin
 
 function printRows(terminal: Terminal, rows: readonly PartitionRow[], perPartition: boolean): void {
   const groups = groupRows(rows)
-  // In a partition's row, `leased` is a deprecated field that `leases` replaces.
-  for (const row of perPartition ? rows.map((each) => ({ ...each, leased: each.leases > 0 })) : groups) terminal.printJson(row)
+  for (const row of perPartition ? rows : groups) terminal.printJson(row)
   if (rows.length === 0) {
     terminal.print('No topic has been declared.')
     return

@@ -4,7 +4,7 @@ import { reasonOf as networkReasonOf } from '../../../client/network-error.ts'
 import { type Redirect, redirectAdvice, redirectOf, isCausedByRedirect } from '../../../client/redirect.ts'
 import { certificateTimeRemedy } from '../../../connections/tls.ts'
 import { fieldOf, textFieldOf } from '../../../std/errors/thrown-values.ts'
-import { CliError, exitCodes, usageError } from './exit-codes.ts'
+import { CliError, exitCodes } from './exit-codes.ts'
 
 export interface RemoteOptions {
   readonly url: string
@@ -121,14 +121,5 @@ function problemError(options: RemoteOptions, path: string, status: number, docu
     name,
     typeof detail === 'string' ? detail : typeof title === 'string' ? title : `${options.url}${path} answered ${status}.`,
     hint,
-  )
-}
-
-/** A node derives the tenant from the caller's identity, so a request could act on another tenant than `--tenant` names. */
-export function refuseTenant(tenant: string | undefined): void {
-  if (tenant === undefined || tenant === 'default') return
-  throw usageError(
-    'A client cannot choose its tenant in a request to a node.',
-    "Instead of --tenant, send the credentials that the app's `identify` expects, such as -H 'Authorization: Bearer …'.",
   )
 }

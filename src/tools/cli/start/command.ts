@@ -1,8 +1,7 @@
 /** Defines `headrace start app.ts`, which serves an app over HTTP until it is stopped. */
 import { type Command, Option } from 'commander'
 import { limitTable } from '../../../app/options.ts'
-import { addOldFlags } from '../../../deprecated/cli/flags.ts'
-import { edgeTable, serverTable } from '../../../edge/options.ts'
+import { edgeTable, serverTable } from '../../../app/http-limits.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodesHelp } from '../shell/exit-codes.ts'
 import { addLimitFlags, integerParser } from '../shell/flags.ts'
@@ -109,7 +108,6 @@ export function addStart(program: Command): void {
     if (wantsAll()) command.error("option '--all' needs --help")
   })
   for (const [heading, limits] of Object.entries(limitTables)) addLimitFlags(command, heading, limits)
-  addOldFlags(command, integerParser(0))
   command.action(
     wrapAction<StartOptions>(
       async ({ terminal, options, args: [file = ''] }) =>

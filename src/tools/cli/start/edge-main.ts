@@ -2,7 +2,7 @@
  * The entry point of an edge process in a node that has several edges. The process serves HTTP on the node's port, and
  * forwards the requests to the node's owner.
  */
-import { edgeTable } from '../../../edge/options.ts'
+import { edgeTable } from '../../../app/http-limits.ts'
 import { StopDeadline } from '../../../link/stop-deadline.ts'
 import { linkTo } from '../../../process/node-processes.ts'
 import { runAsChild } from '../../../process/child-runtime.ts'

@@ -1,7 +1,7 @@
 /** The HTTP server of `headrace start`. It runs in the main process or, if the node has several edges, in each edge process. */
 import type { FastifyBaseLogger } from 'fastify'
 import type { ServedApp } from '../../../process/served-app-contract.ts'
-import { edgeTable, serverTable } from '../../../edge/options.ts'
+import { edgeTable, serverTable } from '../../../app/http-limits.ts'
 import { type RunningServer, type ServeOptions, serveWithAdmin } from '../../../edge/server/serve.ts'
 import { pickLimits } from '../shell/flags.ts'
 import type { ServerFlags } from './server-flags.ts'

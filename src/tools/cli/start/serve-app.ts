@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import type { FastifyBaseLogger } from 'fastify'
 import { environmentName, limitTable } from '../../../app/options.ts'
 import { redactUrl } from '../../../connections/url.ts'
-import { withoutOldFlags } from '../../../deprecated/cli/flags.ts'
-import { resolveServerOptions, serverTable } from '../../../edge/options.ts'
+import { resolveServerOptions } from '../../../edge/options.ts'
+import { serverTable } from '../../../app/http-limits.ts'
 import { ChildSupervisor } from '../../../process/child-supervisor.ts'
 import { NodeProcesses } from '../../../process/node-processes.ts'
 import { deferred } from '../../../std/async/deferred.ts'
@@ -38,8 +38,7 @@ interface Listener {
   close(): Promise<void>
 }
 
-export async function serveApp(terminal: Terminal, flags: StartOptions, file: string): Promise<number> {
-  const options = withoutOldFlags(flags, process.env)
+export async function serveApp(terminal: Terminal, options: StartOptions, file: string): Promise<number> {
   checkServerFlags(options)
   const shutdown = listenForShutdown()
   const { data, queue, edges = 1 } = options
@@ -171,8 +170,7 @@ async function announce(
     ...(connections.length === 0 ? {} : { connections }),
     commands,
     queries,
-    // `queued` is the deprecated name of `waiting`.
-    recovered: { ...recovered, queued: recovered.waiting },
+    recovered,
     readyMs: Math.round(readyMs),
     version,
   })

@@ -16,7 +16,7 @@ import {
   startPostgres,
   startRabbitmq,
   startRedis,
-} from '../../../test/support/dev-servers/servers.ts'
+} from './servers.ts'
 
 /** For each kind of server, a function that sends one request to prove that the server responds. */
 const ping: Record<ServerKind, (server: Server) => Promise<string>> = {
@@ -95,7 +95,7 @@ describe.skipIf(withoutRedis !== null)(`a test process that dies${withoutRedis =
   it('leaves no running servers and no folders behind', { timeout: 30_000 }, async () => {
     const program = `
       const { createJiti } = await import('jiti')
-      const { startRedis } = await createJiti(${JSON.stringify(import.meta.url)}).import('../../../test/support/dev-servers/servers.ts')
+      const { startRedis } = await createJiti(${JSON.stringify(import.meta.url)}).import('./servers.ts')
       const server = await startRedis()
       process.stdout.write(JSON.stringify({ pid: server.pid, directory: server.directory }))
       setInterval(() => {}, 1000)`

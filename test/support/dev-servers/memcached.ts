@@ -1,7 +1,7 @@
 /** Starts a dedicated Memcached server for a test. */
 import { connect } from 'node:net'
-import { programPath } from './binaries.ts'
-import { type Server, startServer } from './server-process.ts'
+import { programPath } from '../../../src/tools/dev-servers/binaries.ts'
+import { type Server, startServer } from '../../../src/tools/dev-servers/server-process.ts'
 
 export interface MemcachedServerOptions {
   /** The server's memory limit, in megabytes. Default: 64. */

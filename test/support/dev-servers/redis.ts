@@ -1,6 +1,6 @@
 /** Starts a dedicated Redis server for a test, in a temporary folder. */
-import { programPath } from './binaries.ts'
-import { type Server, startServer } from './server-process.ts'
+import { programPath } from '../../../src/tools/dev-servers/binaries.ts'
+import { type Server, startServer } from '../../../src/tools/dev-servers/server-process.ts'
 
 export interface RedisServerOptions {
   /** Enables the append-only file, with this fsync policy. By default there is no such file, so a restart loses all data. */

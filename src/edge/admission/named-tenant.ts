@@ -1,6 +1,6 @@
 /**
- * Refuses the deprecated `Headrace-Tenant` header and the `tenant` field in a line of a bulk request. With these, a
- * client could choose its own tenant, and so read the outcomes of any other tenant.
+ * Refuses the `Headrace-Tenant` header and the `tenant` field in a line of a bulk request. With these, a
+ * client would choose its own tenant, and so read the outcomes of any other tenant.
  *
  * An app with `identify` decides for itself whether to trust the header. In an app without `identify`, all callers
  * belong to one tenant. Ignoring the header there would be unsafe: if two tenants used the same command id, one tenant
