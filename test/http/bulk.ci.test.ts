@@ -47,9 +47,13 @@ describe('a bulk request', () => {
     ])
   })
 
-  test('with an empty body gets an empty response', async () => {
+  test('with an empty body is refused', async () => {
     const { url } = await startShop()
-    expect((await bulk(url, 'echo.any', '')).text).toBe('')
+    for (const body of ['', '\n', ' \t\r\n\n ', '\ufeff', '\ufeff\r\n'])
+      expect(await bulk(url, 'echo.any', body)).toMatchObject({
+        status: 400,
+        json: { code: 'body-missing', detail: expect.stringContaining('is empty') as string },
+      })
   })
 
   test('receives responses while it is still being sent', async () => {

@@ -4,9 +4,11 @@
  */
 import { gzipSync } from 'node:zlib'
 import { once } from 'node:events'
+import { inspect } from 'node:util'
 import { describe, expect, test } from 'vitest'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
-import { call, post, startShop } from './fixture.ts'
+import { call, startShop } from './fixture.ts'
+import { memoryLog } from './memory-log.ts'
 import { chunk, postHead, type RawClient, rawClient } from './raw.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 
@@ -20,14 +22,33 @@ test('a body with a byte order mark is the same input as the body without it', a
   const text = '{"name":"Zoë \ufeff😀"}'
   const clean = await send(url, headers, text)
   expect(clean.json['result']).toEqual(JSON.parse(text))
-  for (const body of [`\ufeff${text}\r\n`, utf16(text), utf16(text).swap16()])
-    expect((await send(url, headers, body)).text).toBe(clean.text)
+  expect((await send(url, headers, `\ufeff${text}\r\n`)).text).toBe(clean.text)
 })
 
-test('a body with several JSON values is refused with a hint about bulk requests', async () => {
-  const { url } = await startShop()
-  const { status, json } = await post(`${url}/commands/echo.any`, '{}\n{}\n', { 'idempotency-key': 'k' })
-  expect([status, json['detail']]).toEqual([400, expect.stringMatching(/line 2, column 1: a second value.*application\/x-ndjson/)])
+test('a body that is not UTF-8 or not JSON is refused with that cause', async () => {
+  const { url, taken } = await countingShop()
+  const headers = { 'content-type': 'application/json', 'idempotency-key': 'k' }
+  for (const [body, cause] of [
+    [utf16('{}'), 'The body is not UTF-8'],
+    ['{}\n{}\n', 'The body is not JSON at position 3'],
+  ] as const) {
+    const { status, json } = await send(url, headers, body)
+    expect([status, json['code'], json['detail']]).toEqual([400, 'body-not-json', expect.stringContaining(cause)])
+  }
+  expect(taken).toEqual([])
+})
+
+test('neither the response nor the log quotes a body or a line that is not JSON', async () => {
+  const { log, lines } = memoryLog()
+  const { url } = await countingShop({ server: { logger: log } })
+  const invalid = '{"id":hunter2}'
+  const responses = [
+    await send(url, { 'content-type': 'application/json', 'idempotency-key': 'k' }, invalid),
+    await send(url, ndjson, invalid),
+    await send(url, ndjson, `{"id":"a","input":1}\n${invalid}`),
+  ].map(({ text }) => text)
+  for (const text of responses) expect(text).toContain('body-not-json')
+  expect(inspect([responses, lines], { depth: null })).not.toContain('hunter2')
 })
 
 describe('a bulk file', () => {
@@ -35,17 +56,14 @@ describe('a bulk file', () => {
   const lines = commands.map((command) => JSON.stringify(command))
   const [first = '', second = ''] = lines
 
-  test('gets the same response in every supported encoding and with every line ending', async () => {
+  test('gets the same response with CRLF and with byte order marks', async () => {
     const { url } = await startShop()
     const all = [...lines, '', '  {"id":"d","input":NaN}']
     const clean = await bulk(url, 'echo.any', all)
-    expect(clean.lines).toMatchObject([
-      ...commands.map(({ input }) => ({ result: input })),
-      { line: 5, detail: expect.stringContaining('line 5, column 21: NaN') as string },
-    ])
-    for (const end of ['\n', '\r\n', '\r']) {
+    expect(clean.lines).toMatchObject([...commands.map(({ input }) => ({ result: input })), { line: 5, detail: 'The line is not JSON.' }])
+    for (const end of ['\n', '\r\n']) {
       const text = all.join(end) + end
-      for (const body of [text, `\ufeff${text}`, `\ufeff${all.join(`${end}\ufeff`)}`, utf16(text), utf16(text).swap16()])
+      for (const body of [text, `\ufeff${text}`, `\ufeff${all.join(`${end}\ufeff`)}`])
         expect((await send(url, ndjson, body)).text).toBe(clean.text)
     }
   })
@@ -54,24 +72,19 @@ describe('a bulk file', () => {
     const { url, taken } = await countingShop({ server: { lineBytesMax: 1_000 } })
     const pretty = commands.map((command) => JSON.stringify(command, null, 2)).join('\n')
     const forms: readonly (readonly [string | Buffer, string])[] = [
-      [JSON.stringify(commands), 'JSON array'],
-      [JSON.stringify(commands, null, 2), 'JSON array'],
-      [`[\n${lines.join(',\n')}\n]\n`, 'JSON array'],
-      [`[${lines.join(',\r')}]`, 'JSON array'],
-      [`${first} ,\n${first}`, 'a comma follows'],
-      [`${first}, // note\n${first}`, 'a comma follows'],
-      [`[ # orders\n${first}\n]`, 'JSON array'],
-      [`{"commands":[${first},\n${first}\n]}`, 'JSON array'],
-      [`Here it is: \`\`\`json\n${first}\n\`\`\``, 'Markdown fence'],
-      [utf16(`\r\n[\r\n${lines.join(',\r\n')}\r\n]`), 'JSON array'],
-      [`[${`${first},`.repeat(50_000)}${first}]`, 'JSON array'],
-      [lines.join(',\n'), 'Remove the commas'],
-      [`\`\`\`json\n${lines.join('\n')}\n\`\`\`\n`, 'Markdown fence'],
-      [pretty, 'pretty-printed'],
-      [pretty.replaceAll('\n', '\r'), 'pretty-printed'],
-      [`{"commands": [\n${first}\n]}`, 'pretty-printed'],
-      [gzipSync(`\n${lines.join('\n')}\n`, { level: 0 }), 'gzip'],
-      [Buffer.from(lines.join('\n'), 'utf16le'), 'UTF-16 without a byte order mark'],
+      [JSON.stringify(commands), 'Line 1 is not a JSON object'],
+      [`[${`${first},`.repeat(50_000)}${first}]`, 'Line 1 is not a JSON object'],
+      [`\r\n[\r\n${lines.join(',\r\n')}\r\n]`, 'Line 2 is not JSON'],
+      [`{"commands":[${first},\n${first}\n]}`, 'Line 1 is not JSON'],
+      [lines.join(',\n'), 'Line 1 is not JSON'],
+      [`${lines.join('\r')}\r`, 'end each line with LF or CRLF'],
+      [`Here is the file:\n\`\`\`json\n${lines.join('\n')}\n\`\`\`\n`, 'Line 1 is not JSON'],
+      [pretty, 'Line 1 is not JSON'],
+      [utf16(lines.join('\n')), 'Line 1 is not UTF-8'],
+      [Buffer.from('{"id":"a","input":1}\n', 'utf16le'), 'Line 1 is not JSON'],
+      // Without compression, an archive contains its lines as they are.
+      [gzipSync(`\n${lines.join('\n')}\n`, { level: 0 }), 'Line 1 is not UTF-8'],
+      [`PK\x03\x04\n${lines.join('\n')}\n`, 'Line 1 is not JSON'],
     ]
     for (const [body, words] of forms) {
       const { status, json, headers } = await send(url, ndjson, body)
@@ -82,22 +95,9 @@ describe('a bulk file', () => {
     expect(await gaugeOf(url, 'headrace_http_bulk_requests')).toBe(0)
   })
 
-  test('whose wrong format is detected after an invalid first line ends there, and no command is accepted', async () => {
-    const { url, taken } = await countingShop()
-    for (const [text, words] of [
-      [`Here is the file:\n\`\`\`\n${lines.join('\n')}\n\`\`\``, 'Markdown fence'],
-      [`// orders\n[\n${lines.join(',\n')}\n]`, 'JSON array'],
-      [`{"id":"x",\n "input":1}\n${second}\n`, 'pretty-printed'],
-    ] as const) {
-      const response = await bulk(url, 'echo.any', text)
-      expect(response.lines).toMatchObject([{ line: 1 }, { line: 2, detail: expect.stringContaining(words) as string }])
-    }
-    expect(taken).toEqual([])
-  })
-
-  test('with an invalid first line fails only that line', async () => {
-    const { url } = await startShop()
-    for (const wrong of ['{"id":"x","input":', '{"id":"x",', '{"id":"x","input":"{', '{"id":"x","input":1,}', '# orders', '[1]']) {
+  test('whose first line is an object, but not a valid command, fails only that line', async () => {
+    const { url } = await startShop({ server: { lineBytesMax: 1_000 } })
+    for (const wrong of ['{"id":"x"}', '{"__proto__":1}', JSON.stringify({ id: 'x', input: 'x'.repeat(1_000) })]) {
       const response = await bulk(url, 'echo.any', [wrong, first, second])
       expect(response.lines).toMatchObject([{ line: 1 }, { status: 'committed' }, { status: 'committed' }])
     }
@@ -108,7 +108,7 @@ describe('a bulk file', () => {
     client.send(postHead('/commands/echo.any', { ...ndjson, ...headers, 'transfer-encoding': 'chunked' }) + chunk('[\n'))
     return client
   }
-  const refusal = /^HTTP\/1\.1 400 .*JSON array/s
+  const refusal = /^HTTP\/1\.1 400 .*Line 1 is not JSON/s
 
   test('is refused after its whole body has arrived, even with Connection: close, and the connection stays reusable', async () => {
     const { url } = await startShop()
@@ -141,13 +141,13 @@ describe('a bulk file', () => {
     await client.until(refusal)
   })
 
-  test.each(['{"id":"cut","input":{', '{"input":[{"a":1},', '{"id":"cut","input":"```js'])(
-    'with a truncated first line fails only that line: %s',
-    async (cut) => {
-      const { lines: responseLines } = await bulk((await startShop()).url, 'echo.any', [cut, first])
-      expect(responseLines).toMatchObject([{ code: 'body-not-json', line: 1 }, { status: 'committed' }])
-    },
-  )
+  test('fails a later line that is not UTF-8, or whose commands are separated by CR, and applies nothing of that line', async () => {
+    const { url, taken } = await countingShop()
+    const body = Buffer.concat([Buffer.from(`${first}\n${second}\r${second}\n`), Buffer.from('{"id":"z","input":"ë"}', 'latin1')])
+    const { text } = await send(url, ndjson, body)
+    expect(text).toMatch(/"committed".*\n.*The line is not JSON.*"line":2.*\n.*The line is not UTF-8.*"line":3/)
+    expect(taken).toEqual(['a'])
+  })
 
   test('keeps its line numbers if lines end in CR CR LF, which writing CRLF in text mode produces', async () => {
     const { lines: responseLines } = await bulk((await startShop()).url, 'echo.any', `${first}\r\r\n${first}\r\r\nwrong\r\r\n`)

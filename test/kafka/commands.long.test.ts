@@ -80,13 +80,13 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     expectOnceInOrder(await scene.applied(), 20)
   })
 
-  it('are parsed in every supported encoding, with any header case, and with unrelated headers', async () => {
+  it('are parsed with a byte order mark, with any header case, and with unrelated headers', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
     const app = await scene.start()
     const text = (n: number): string => `{ "key": "ü", "n": ${n} }\r\n`
     await scene.send([
       { key: '', headers: { type: 'step' }, body: `\ufeff${text(0)}` },
-      { key: 'another', headers: { Type: 'step', ID: 'upper', trace: '\u0000\u0001' }, body: Buffer.from(`\ufeff${text(1)}`, 'utf16le') },
+      { key: 'another', headers: { Type: 'step', ID: 'upper', trace: '\u0000\u0001' }, body: text(1) },
       { key: '', headers: { ce_type: 'step', ce_id: 'cloud', ce_source: '/shop' }, body: text(2) },
       { key: '', headers: { type: 'step', id: 'upper' }, body: text(1) },
       { key: '', headers: { type: 'step', id: 'upper', tenant: 'other' }, body: text(3) },

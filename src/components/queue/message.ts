@@ -143,7 +143,7 @@ export const withJobIdentity = (message: NewMessage, { reusesIds }: Pick<QueueTo
 export function parseMessageBody(message: QueueMessage): { readonly value: unknown } | { readonly malformed: string } {
   if (message.malformed !== null) return { malformed: message.malformed }
   try {
-    return { value: parseJson(message.body, { name: 'The body' }) }
+    return { value: parseJson(message.body, 'The body') }
   } catch (error) {
     return { malformed: errorMessage(error) }
   }

@@ -1,13 +1,35 @@
 /** Parses one line of a bulk request, which has the form `{"id": "…", "input": …}`. */
 import { HeadraceError } from '../../std/errors/errors.ts'
+import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { parseBody } from '../../std/json/json-body.ts'
+import { decodeUtf8, parseJson } from '../../std/json/parse-json.ts'
 import { checkId } from '../routes/headers.ts'
 
-const severalRemedy = 'Put each command on its own line, and end all lines in the same way.'
+/** A byte order mark counts as white space. */
+export function isBlank(bytes: Buffer): boolean {
+  return bytes.toString().trim() === ''
+}
+
+/**
+ * Returns the error that refuses the whole body, unless its first line is a JSON object. Later lines of a file in
+ * another format, such as a JSON array, can happen to be valid, and the file would be applied in part. `isComplete` is
+ * false if `bytes` has only the start of a line that is too long.
+ */
+export function firstLineError(bytes: Buffer, line: number, isComplete: boolean): HeadraceError | null {
+  const name = `Line ${line}`
+  const refusal = (reason: string): HeadraceError =>
+    new HeadraceError('body-not-json', `${reason} No line was applied. Send one JSON object per line, and end each line with LF or CRLF.`)
+  try {
+    if (isComplete) parseJson(decodeUtf8(bytes, name), name)
+  } catch (error) {
+    return refusal(errorMessage(error))
+  }
+  return bytes.toString().trimStart().startsWith('{') ? null : refusal(`${name} is not a JSON object.`)
+}
 
 /** Throws the errors of `parseBody`, or 'parameter-invalid', 'id-missing', 'id-invalid' or 'body-missing'. */
-export function readLine(text: Buffer, line: number, depthMax: number): { id: string; input: unknown; tenant?: unknown } {
-  const value = parseBody(text, depthMax + 1, { name: 'The line', line, severalRemedy })
+export function readLine(bytes: Buffer, depthMax: number): { id: string; input: unknown; tenant?: unknown } {
+  const value = parseBody(bytes, depthMax + 1, 'The line')
   if (typeof value !== 'object' || value === null || Array.isArray(value)) {
     throw new HeadraceError('parameter-invalid', 'A line of a bulk request must be an object: {"id": "…", "input": …}.')
   }
@@ -17,6 +39,11 @@ export function readLine(text: Buffer, line: number, depthMax: number): { id: st
   if (typeof id !== 'string') throw new HeadraceError('id-invalid', 'The id of a line must be a string: put it in double quotes.')
   if (input === undefined) throw new HeadraceError('body-missing', 'The line has no input: send {"id": "…", "input": …}.')
   return { id: checkId(id), input, tenant }
+}
+
+/** An empty body is refused, because it is usually the output of an export that has failed. */
+export function emptyBodyError(): HeadraceError {
+  return new HeadraceError('body-missing', 'The body of the bulk request is empty. Send at least one line: {"id": "…", "input": …}.')
 }
 
 export function lineTooLongError(bytesMax: number): HeadraceError {

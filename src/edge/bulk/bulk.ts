@@ -8,9 +8,8 @@
  * - `{"id","command","status":"pending"}`, if the wait for the outcome has expired and the command is durable.
  * - A problem document with the line number. Only that line has failed.
  *
- * Blank lines count toward the line numbers, but get no response. A body in another format (see `format-detector.ts`)
- * is refused as a whole. The response is then a 400, or ends with a problem document if earlier lines have already
- * failed.
+ * Blank lines count toward the line numbers, but get no response. A body is refused as a whole if it has no other
+ * lines, or if the first of them is not a JSON object.
  *
  * Lines are forwarded in order. Lines with the same key keep their order even if the node is overloaded, because they
  * wait at the owner for capacity. For back-pressure, reading pauses while too many lines or bytes are in flight, and
@@ -39,10 +38,9 @@ import { parseTraceparent } from '../../std/net/traceparent.ts'
 import { Wakeup } from '../../std/async/wakeup.ts'
 import { pendingDocument } from '../routes/responses.ts'
 import type { Edge } from '../edge.ts'
-import { lineTooLongError, readLine } from './bulk-line.ts'
+import { emptyBodyError, firstLineError, isBlank, lineTooLongError, readLine } from './bulk-line.ts'
 import type { Preference } from '../routes/headers.ts'
 import { type BulkBody, ndjsonMediaType } from './bulk-body.ts'
-import { FormatDetector } from './format-detector.ts'
 import { LineSplitter } from './line-splitter.ts'
 import { asHeadraceError, reportProblem } from '../routes/problem-document.ts'
 
@@ -57,7 +55,7 @@ const writeBytes = 64 * 1024
 
 /**
  * Starts a bulk response, and resolves once the first line has been accepted or refused. Rejects with 'stopping',
- * 'streams-full', 'overloaded', 'body-too-large' or 'body-not-json'.
+ * 'streams-full', 'overloaded', 'body-too-large', 'body-missing' or 'body-not-json'.
  */
 export async function startBulkResponse(edge: Edge, body: BulkBody, reply: FastifyReply, request: BulkRequest): Promise<Readable> {
   // The edge may have begun to shut down while this request was waiting for the app. It has then already told its open bulk
@@ -143,12 +141,9 @@ class BulkResponse extends Readable {
   readonly #lifetime = new Lifetime()
   /** Wakes the loop that reads the body, which waits either for more bytes or for in-flight capacity. */
   readonly #wakeup = new Wakeup()
-  /**
-   * Checks whether the request body is NDJSON. Null once the first line has been accepted. If the body is not NDJSON,
-   * this field holds the resulting error instead, while the rest of the body is read and discarded.
-   */
-  #formatCheck: FormatDetector | HeadraceError | null = new FormatDetector('The body')
-  #hasRefusedLine = false
+  /** Set if the body is refused as a whole. The rest of the body is still read, because a client that is cut off may never read the error. */
+  #bodyError: HeadraceError | null = null
+  #hasStarted = false
   #tickedAt = performance.now()
   #inFlightBytes = 0
   #lineNumber = 0
@@ -240,13 +235,14 @@ class BulkResponse extends Readable {
       }
       if (this.#stopReason === undefined && this.#body.state !== 'read') return void this.destroy()
       if (!this.#isInputStopped && this.#splitter.finish() === 'line') this.#submitLine(true)
-      if (this.#formatCheck instanceof HeadraceError && !this.#hasRefusedLine) {
-        this.started.reject(this.#formatCheck)
+      if (!this.#hasStarted && this.#stopReason === undefined) this.#bodyError ??= emptyBodyError()
+      if (this.#bodyError !== null) {
+        this.started.reject(this.#bodyError)
         return void this.destroy()
       }
       if (this.#stopReason !== undefined) this.#refuseLine(this.#lineNumber + 1, undefined, this.#stopReason)
       this.#isInputDone = true
-      this.started.resolve()
+      this.#start()
       this.#flush()
     } catch (error) {
       logThrown(error, (err) => this.#edge.log.error({ err }, 'a bulk request was interrupted'))
@@ -283,19 +279,22 @@ class BulkResponse extends Readable {
   }
 
   #submitLine(isComplete: boolean): void {
-    const text = this.#splitter.text()
+    const bytes = this.#splitter.line
     this.#lineNumber += 1
-    if ((isComplete && text.length === 0) || this.#formatCheck instanceof HeadraceError) return
+    if (this.#bodyError !== null || (isComplete && isBlank(bytes))) return
+    if (!this.#hasStarted) {
+      this.#bodyError = firstLineError(bytes, this.#lineNumber, isComplete)
+      if (this.#bodyError !== null) return
+      this.#start()
+    }
     let id: string | undefined
     try {
       if (!isComplete) throw lineTooLongError(this.#edge.limits.lineBytesMax)
-      const parsed = readLine(text, this.#lineNumber, this.#edge.jsonDepthMax)
-      if (this.#formatCheck !== null) this.started.resolve()
-      this.#formatCheck = null
+      const parsed = readLine(bytes, this.#edge.jsonDepthMax)
       id = parsed.id
       refuseNamedTenant(parsed.tenant, this.#edge.link)
       const input = jsonText(parsed.input)
-      const line = new Line(this, this.#lineNumber, id, text.length)
+      const line = new Line(this, this.#lineNumber, id, bytes.length)
       this.#lines.push(line)
       this.#inFlightBytes += line.bytes
       line.handle = this.#edge.link.take(
@@ -315,16 +314,13 @@ class BulkResponse extends Readable {
       // The client does not wait for outcomes, so the owner can persist the command at once instead of keeping it in memory.
       if (this.#request.preference.waitMs === 0) this.#expire(line, line.submittedAt)
     } catch (error) {
-      const refusal = this.#formatCheck instanceof FormatDetector ? this.#formatCheck.refusal(text, this.#lineNumber, isComplete) : null
-      if (refusal === null) this.#refuseLine(this.#lineNumber, id, asHeadraceError(error))
-      else this.#refuseBody(refusal)
+      this.#refuseLine(this.#lineNumber, id, asHeadraceError(error))
     }
   }
 
-  /** The rest is still read and discarded, within the usual limits, because a client that is cut off may never read the error. */
-  #refuseBody(refusal: HeadraceError): void {
-    this.#formatCheck = refusal
-    if (this.#hasRefusedLine) this.#refuseLine(this.#lineNumber, undefined, refusal)
+  #start(): void {
+    this.#hasStarted = true
+    this.started.resolve()
   }
 
   #expire(line: Line, now: number): void {
@@ -336,8 +332,6 @@ class BulkResponse extends Readable {
     const line = new Line(this, number, id, 0)
     this.#lines.push(line)
     line.refused(error)
-    this.#hasRefusedLine = true
-    this.started.resolve()
   }
 
   get command(): string {
@@ -423,7 +417,7 @@ class BulkResponse extends Readable {
       )
     if (now - this.#progressAt <= bulkIdleMs) return
     const isUnread = !this.#wantsOutput || this.#ended || this.readableLength > 0
-    if (isUnread && (this.#hasRefusedLine || this.#formatCheck === null)) this.destroy()
+    if (isUnread && this.#hasStarted) this.destroy()
     else if (this.#isWaitingForInput && this.#lines.length === 0)
       this.#stop(new HeadraceError('request-timeout', `Nothing arrived for ${bulkIdleMs} ms. Send the rest in another bulk request.`))
   }

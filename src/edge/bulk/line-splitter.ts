@@ -1,30 +1,18 @@
 /**
- * Splits a byte stream into lines. A line that lies within a single chunk is not copied.
- *
- * The stream is UTF-8, or UTF-16 with a byte order mark. The lines are always UTF-8. `line-ending-normalizer.ts` defines the line
- * endings, and the last line does not need one.
+ * Splits a byte stream into lines at each line feed. The last line does not need one. The carriage return of a CRLF
+ * stays in the line, where it is white space for JSON. A line that lies within a single chunk is not copied.
  *
  * A line longer than `bytesMax` is reported once and then skipped. At most `bytesMax` bytes of such a line are ever
  * buffered.
  */
-import { skipByteOrderMarks, Utf8Stream } from '../../std/json/encoding.ts'
-import { LineEndingNormalizer } from './line-ending-normalizer.ts'
-
 const lineFeed = 0x0a
-/** This much of a line that is too long is retained, which is enough to detect the file's format. */
+/** This much of a line that is too long is retained, which is enough to see how the line begins. */
 const headBytesMax = 64
 
 export class LineSplitter {
-  /**
-   * After `next` or `finish` has returned 'line', the line is the range from `start` to `end` in this buffer. After
-   * 'too-long', the range holds only the first bytes of the line.
-   */
-  bytes: Buffer = Buffer.alloc(0)
-  start = 0
-  end = 0
+  /** The line that `next` or `finish` has found. After 'too-long', only the first bytes of the line. */
+  line: Buffer = Buffer.alloc(0)
   readonly #bytesMax: number
-  readonly #utf8 = new Utf8Stream()
-  readonly #lineEndings = new LineEndingNormalizer()
   #chunk: Buffer = Buffer.alloc(0)
   #offset = 0
   #carry: Buffer[] = []
@@ -37,7 +25,7 @@ export class LineSplitter {
 
   /** The previous chunk must be used up, which is the case when `next` has returned 'more'. */
   feed(chunk: Buffer): void {
-    this.#chunk = this.#lineEndings.feed(this.#utf8.feed(chunk))
+    this.#chunk = chunk
     this.#offset = 0
   }
 
@@ -45,41 +33,26 @@ export class LineSplitter {
     for (;;) {
       const lineFeedAt = this.#chunk.indexOf(lineFeed, this.#offset)
       if (lineFeedAt < 0) return this.#carryOver()
-      const from = this.#offset
+      const part = this.#chunk.subarray(this.#offset, lineFeedAt)
       this.#offset = lineFeedAt + 1
       if (this.#skipping) {
         this.#skipping = false
         continue
       }
-      if (this.#carryBytes + lineFeedAt - from > this.#bytesMax) {
-        this.#cutHead(this.#chunk.subarray(from, lineFeedAt))
+      if (this.#carryBytes + part.length > this.#bytesMax) {
+        this.#endLongLine(part)
         return 'too-long'
       }
-      this.#cut(from, lineFeedAt)
+      this.#endLine(this.#carryBytes === 0 ? part : Buffer.concat([...this.#carry, part]))
       return 'line'
     }
   }
 
   /** Ends the stream. Returns 'line' if a last line without a line ending remains, and 'more' otherwise. */
   finish(): 'line' | 'more' {
-    const rest = this.#utf8.finish()
-    if (this.#skipping || this.#carryBytes + rest.length === 0) return 'more'
-    this.#carry.push(rest)
-    this.#carryBytes += rest.length
-    this.#cut(this.#chunk.length, this.#chunk.length)
+    if (this.#carryBytes === 0) return 'more'
+    this.#endLine(Buffer.concat(this.#carry))
     return 'line'
-  }
-
-  /**
-   * Removes trailing whitespace and leading byte order marks. If files were concatenated, any line can start with such
-   * a mark.
-   */
-  text(): Buffer {
-    const { bytes } = this
-    const start = skipByteOrderMarks(bytes, this.start, this.end)
-    let { end } = this
-    while (end > start && isBlank(bytes[end - 1])) end -= 1
-    return bytes.subarray(start, end)
   }
 
   /** Buffers the incomplete line at the end of the current chunk, so that the next chunk can complete it. */
@@ -88,7 +61,7 @@ export class LineSplitter {
     this.#offset = this.#chunk.length
     if (this.#skipping || part.length === 0) return 'more'
     if (this.#carryBytes + part.length > this.#bytesMax) {
-      this.#cutHead(part)
+      this.#endLongLine(part)
       this.#skipping = true
       return 'too-long'
     }
@@ -97,33 +70,13 @@ export class LineSplitter {
     return 'more'
   }
 
-  #cut(from: number, to: number): void {
-    if (this.#carryBytes === 0) {
-      this.bytes = this.#chunk
-      this.start = from
-      this.end = to
-      return
-    }
-    this.#carry.push(this.#chunk.subarray(from, to))
-    this.bytes = Buffer.concat(this.#carry)
-    this.start = 0
-    this.end = this.bytes.length
-    this.#clearCarry()
+  #endLongLine(part: Buffer): void {
+    this.#endLine(Buffer.concat([...this.#carry, part], Math.min(this.#bytesMax, headBytesMax)))
   }
 
-  #cutHead(part: Buffer): void {
-    this.bytes = Buffer.concat([...this.#carry, part], Math.min(this.#bytesMax, headBytesMax))
-    this.start = 0
-    this.end = this.bytes.length
-    this.#clearCarry()
-  }
-
-  #clearCarry(): void {
+  #endLine(line: Buffer): void {
+    this.line = line
     this.#carry = []
     this.#carryBytes = 0
   }
-}
-
-function isBlank(byte: number | undefined): boolean {
-  return byte === 0x20 || byte === 0x0d || byte === 0x09
 }

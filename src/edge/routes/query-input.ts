@@ -28,7 +28,7 @@ export function parseQueryInput(parameters: Parameters, depthMax: number): strin
     return JSON.stringify(parameters)
   const parseParameter = (name: string, text: unknown): unknown => {
     if (typeof text !== 'string') throw invalid(`The parameter ${name} must be sent once, as JSON.`)
-    return parseBody(Buffer.from(text), depthMax, { name: `The parameter ${name}` })
+    return parseBody(Buffer.from(text), depthMax, `The parameter ${name}`)
   }
   const { $json, $list, $input, ...rest } = parameters
   const fields = new Map(Object.entries(rest))

@@ -168,7 +168,7 @@ export class RefusedInput {
   /** Null if the input is not valid JSON. */
   get digest(): string | null {
     try {
-      if (this.#digest === undefined) this.#digest = digestOfJson(parseJson(this.#input, { name: 'The input' }))
+      if (this.#digest === undefined) this.#digest = digestOfJson(parseJson(this.#input, 'The input'))
     } catch {
       this.#digest = null
     }

@@ -67,7 +67,7 @@ export function validateAs(
       'body-too-large',
       `The input of command '${command.name}' has more than ${limits.inputBytesMax} bytes as JSON (inputBytesMax).`,
     )
-  const rawInput = parseJson(input, { name: 'The input' })
+  const rawInput = parseJson(input, 'The input')
   // Compute the digest and the routing value before the schema runs, because a schema may modify the input.
   const digest = digestOfJson(rawInput)
   const { partitionBy } = command.options

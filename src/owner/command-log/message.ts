@@ -5,7 +5,6 @@ import type { SetAsideEvent } from '../../home/contract.ts'
 import type { CommandMessage } from '../../link/contract.ts'
 import type { LogMessage } from '../../components/log/contract.ts'
 import { reasonCharactersMax } from '../../components/queue/contract.ts'
-import { utf8Of } from '../../std/json/encoding.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { bodyText } from '../../std/json/json-body.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
@@ -13,8 +12,6 @@ import { commandFromHeaders } from '../command-queue/message.ts'
 
 /** The maximum number of characters of the key, and of each header, that a dead event stores. */
 const storedCharactersMax = 8_192
-
-const source = { name: 'The body' }
 
 /**
  * The body is parsed like the body of an HTTP request. Throws 'message-invalid', 'body-not-json', 'body-too-deep' or
@@ -26,7 +23,7 @@ export function commandOf(message: LogMessage, { jsonDepthMax }: Pick<Limits, 'j
   if (body === null) throw new HeadraceError('message-invalid', 'The message has no body. Send the input as JSON.')
   if (body.length > 5 && body[0] === 0 && body[1] === 0)
     throw new HeadraceError('body-not-json', 'The body begins with zero bytes, as the id of a schema registry does. Send plain JSON.')
-  return commandFromHeaders(message, () => bodyText(body, jsonDepthMax, source))
+  return commandFromHeaders(message, () => bodyText(body, jsonDepthMax))
 }
 
 /**
@@ -43,12 +40,7 @@ export function deadEventOf(message: LogMessage, reason: HeadraceError, { inputB
     key: key.slice(0, storedCharactersMax),
     id,
     headers: JSON.stringify(Object.fromEntries(storedHeaders)),
-    body: body === null || body.length > inputBytesMax ? '' : textOrEmpty(body),
+    body: body === null || body.length > inputBytesMax || !isUtf8(body) ? '' : new TextDecoder().decode(body),
     at,
   }
-}
-
-function textOrEmpty(body: Buffer): string {
-  const bytes = utf8Of(body)
-  return isUtf8(bytes) ? bytes.toString() : ''
 }

@@ -18,7 +18,8 @@ const ann = '{"account":"ann"}'
 
 it.each<[string, string | null, LogMessage]>([
   ['an input that fails the schema', 'ann', deposit(ann)],
-  ['a body in UTF-16', 'ann', { ...deposit(''), body: Buffer.from(`\ufeff${ann}`, 'utf16le') }],
+  ['a byte order mark', 'ann', deposit(`\ufeff${ann}`)],
+  ['a body in UTF-16', null, { ...deposit(''), body: Buffer.from(`\ufeff${ann}`, 'utf16le') }],
   ['a body beyond the limits of this version', 'ann', deposit(`{"account":"ann","x":${'['.repeat(20_000)}${']'.repeat(20_000)}}`)],
   ['no routing value', 'm7', deposit('{}')],
   ['a text that is not JSON', 'm7', deposit('{"account":\n')],

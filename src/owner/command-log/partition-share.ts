@@ -14,7 +14,6 @@ import { byTenant, partitionOfValue, routingValueIn } from '../../app/routing.ts
 import { comparePositions, type LogEntry, type LogMessage, rocketmqLanePrefix } from '../../components/log/contract.ts'
 import type { InheritedPositions, Partition, PartitionLogState } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { utf8Of } from '../../std/json/encoding.ts'
 import type { CrossPartition } from '../follow-ups/cross-partition.ts'
 import type { LogRecord } from './lane-progress.ts'
 
@@ -66,6 +65,8 @@ export class PartitionShare {
   }
 }
 
+const decoder = new TextDecoder()
+
 /** Matches control characters other than whitespace, and the replacement for bytes that are not UTF-8. */
 const binaryCharacter = /[^\t\n\r -\ufffc]/
 
@@ -80,7 +81,7 @@ export function routingValueOfMessage({ id, headers, body, undecodable }: LogMes
   const partitionBy = commands.get(type)?.options.partitionBy
   if (partitionBy === byTenant) return tenant
   if (partitionBy === undefined || undecodable !== undefined) return null
-  const input = body === null ? '' : utf8Of(body).toString()
+  const input = body === null ? '' : decoder.decode(body)
   return routingValueIn(partitionBy, { tenant, input }) ?? (binaryCharacter.test(input) ? null : id)
 }
 

@@ -13,8 +13,8 @@ test('ignores a byte order mark', () => {
   expect(parseMessageBody(message('\ufeff{"a":1}'))).toEqual({ value: { a: 1 } })
 })
 
-test('refuses invalid JSON, and reports the line and column', () => {
-  expect(() => read('{"a":None}')).toThrow('The body is not JSON at line 1, column 6: None')
-  expect(() => read('1', "{'id':1}")).toThrow("The header 'caller' is not JSON at line 1, column 2: a single quote")
-  expect(parseMessageBody(message('[1,]'))).toEqual({ malformed: expect.stringContaining('column 3: a trailing comma') as string })
+test('refuses invalid JSON, and names the part of the message', () => {
+  expect(() => read('{"a":None}')).toThrow('The body is not JSON.')
+  expect(() => read('1', "{'id':1}")).toThrow("The header 'caller' is not JSON at position 1.")
+  expect(parseMessageBody(message('[1,]'))).toEqual({ malformed: 'The body is not JSON.' })
 })

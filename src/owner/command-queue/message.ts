@@ -73,7 +73,7 @@ export function parseCommand(message: QueueMessage, { jsonDepthMax }: Pick<Limit
   const { body, malformed } = message
   if (malformed !== null) throw new HeadraceError('message-invalid', malformed)
   return commandFromHeaders(message, () => {
-    const value = parseJson(body, { name: 'The body' })
+    const value = parseJson(body, 'The body')
     if (jsonDepth(value, jsonDepthMax) > jsonDepthMax)
       throw new HeadraceError('body-too-deep', `The input is nested more than ${jsonDepthMax} levels deep.`)
     return jsonText(value)
@@ -107,7 +107,7 @@ export function scopedIdOfMessage(message: Pick<QueueMessage, 'id' | 'headers'>)
 
 function checkCaller(text: string): void {
   try {
-    parseJson(text, { name: "The header 'caller'" })
+    parseJson(text, "The header 'caller'")
   } catch (error) {
     throw new HeadraceError('message-invalid', errorMessage(error))
   }

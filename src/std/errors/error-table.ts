@@ -19,7 +19,7 @@ const entry = (status: number, retryable: boolean, title: string, remedy: string
 
 export const errorTable = Object.freeze({
   // Errors in a caller's request.
-  'body-not-json': entry(400, false, 'The body is not JSON', 'Fix the body at the position given in the message. Send JSON as UTF-8.'),
+  'body-not-json': entry(400, false, 'The body is not JSON', 'Send valid JSON, encoded as UTF-8.'),
   'body-too-large': entry(413, false, 'The body is too large', "Send a smaller body, or raise the server's limit."),
   'body-too-deep': entry(400, false, 'The body is nested too deeply', 'Flatten the document, or raise jsonDepthMax.'),
   'body-forbidden-key': entry(

@@ -1,7 +1,6 @@
 import * as fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
-import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
 import { jsonDepth, jsonText } from './json-checks.ts'
 import { bodyText, parseBody, isTooDeep } from './json-body.ts'
@@ -54,7 +53,7 @@ describe('bodyText', () => {
           damaged,
         ),
         (bytes) => {
-          expect(endOf(() => bodyText(bytes, 32))).toEqual(endOf(() => jsonText(parseBody(utf8Of(bytes), 32))))
+          expect(endOf(() => bodyText(bytes, 32))).toEqual(endOf(() => jsonText(parseBody(bytes, 32))))
         },
       ),
       { numRuns: repeatCount({ some: 1_000, all: 5_000 }) },

@@ -1,17 +1,15 @@
 /**
  * Parses JSON from an untrusted client.
  *
- * - A byte order mark is removed, and UTF-16 with a byte order mark is accepted. Any other input that is not UTF-8 is
- *   refused. Replacing invalid bytes would change the input, and so change which requests count as retries of the same
- *   command.
+ * - A byte order mark is removed. Input that is not UTF-8 is refused, because replacing invalid bytes would change the
+ *   input, and so change which requests count as retries of the same command.
  * - The nesting depth is checked on the raw bytes before parsing, so that no input can overflow the stack of code that
  *   processes the value later.
  * - The key `__proto__`, and the key `prototype` inside `constructor`, are refused. They cause prototype pollution as
  *   soon as any code copies the value key by key.
  */
-import { utf8Of } from './encoding.ts'
 import { HeadraceError } from '../errors/errors.ts'
-import { checkUtf8, type JsonSource, parseJson } from './parse-json.ts'
+import { decodeUtf8, parseJson } from './parse-json.ts'
 import { jsonText } from './json-checks.ts'
 
 const quote = 0x22
@@ -61,11 +59,6 @@ function hasForbiddenKey(value: unknown): boolean {
   return false
 }
 
-const bodySource: JsonSource = {
-  name: 'The body',
-  severalRemedy: 'Send one value, or send many commands as application/x-ndjson.',
-}
-
 /** Bounds the cost of `flatName`, which searches the rest of the text for a duplicate of each name. */
 const flatBytesMax = 512
 const flatName = /"([A-Za-z]\w*)":(?!.*"\1":)/.source
@@ -82,21 +75,20 @@ const flatObject = new RegExp(`^\\{(?:${flatName}(?:${flatValue})(?:,(?=")|(?=\\
  * A flat object is only matched against a pattern here, and is parsed just once, by the owner process. Parsing and
  * serializing it here would take a tenth of the time that an edge process spends on an order command.
  */
-export function bodyText(bytes: Buffer, depthMax: number, source: JsonSource = bodySource): string {
+export function bodyText(bytes: Buffer, depthMax: number): string {
   const text = bytes.length <= flatBytesMax ? bytes.toString('latin1') : ''
-  return flatObject.test(text) ? text : jsonText(parseBody(utf8Of(bytes), depthMax, source))
+  return flatObject.test(text) ? text : jsonText(parseBody(bytes, depthMax))
 }
 
 /** Parses a body, or one line of a body. Throws 'body-not-json', 'body-too-deep' or 'body-forbidden-key'. */
-export function parseBody(bytes: Buffer, depthMax: number, source: JsonSource = bodySource): unknown {
-  checkUtf8(bytes, source)
+export function parseBody(bytes: Buffer, depthMax: number, name = 'The body'): unknown {
+  const text = decodeUtf8(bytes, name)
   if (isTooDeep(bytes, 0, bytes.length, depthMax))
     throw new HeadraceError(
       'body-too-deep',
       `The JSON is nested more than ${depthMax} levels deep. Flatten the document, or raise jsonDepthMax.`,
     )
-  const text = bytes.toString('utf8')
-  const value = parseJson(text, source)
+  const value = parseJson(text, name)
   if (mayHaveForbiddenKey(text) && hasForbiddenKey(value)) throw new HeadraceError('body-forbidden-key')
   return value
 }

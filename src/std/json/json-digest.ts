@@ -29,7 +29,7 @@ export function digestOfJson(value: unknown): string {
  * has no dot.
  */
 export function isSameInput(stored: string, { digest, input }: { readonly digest: string; readonly input: string }): boolean {
-  return stored === digest || (!stored.includes('.') && stored === digestOf(JSON.stringify(parseJson(input, { name: 'The input' }))))
+  return stored === digest || (!stored.includes('.') && stored === digestOf(JSON.stringify(parseJson(input, 'The input'))))
 }
 
 function hashValue(value: unknown): void {

@@ -19,9 +19,8 @@
  */
 import type { Message, Options } from 'amqplib'
 import { headerBytesMax, messageIdCharactersMax, messageKeyBytesMax, type NewMessage, type QueueMessage } from '../contract.ts'
-import { utf8Of } from '../../../std/json/encoding.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
-import { checkUtf8, parseJson } from '../../../std/json/parse-json.ts'
+import { decodeUtf8, parseJson } from '../../../std/json/parse-json.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
 import { jobHeader, jobOf, dedupeKey } from '../reused-message-ids.ts'
 import { type Partitioning, partitionOfKey, partitionOfMessage, priorityHeader, trackHeader } from '../partition.ts'
@@ -173,7 +172,9 @@ export function messageFrom(raw: Message, partition: number, topic: Partitioning
 export function idOf(raw: Message, body?: string): string | null {
   const { messageId } = raw.properties as { readonly messageId?: unknown }
   const id =
-    typeof messageId === 'string' && messageId !== '' ? messageId : (headerText(raw, 'id') ?? idIn(body ?? utf8Of(raw.content).toString()))
+    typeof messageId === 'string' && messageId !== ''
+      ? messageId
+      : (headerText(raw, 'id') ?? idIn(body ?? new TextDecoder().decode(raw.content)))
   return id !== undefined && id.length <= messageIdCharactersMax && idPattern.test(id) ? id : null
 }
 
@@ -192,16 +193,14 @@ function idIn(body: string): string | undefined {
 function bodyFrom(content: Buffer, encoding: unknown): { readonly body: string; readonly problem: string | null } {
   if (encoding !== undefined && encoding !== '' && !/^(utf-?8|identity)$/i.test(String(encoding)))
     return { body: '', problem: `content_encoding must be utf-8 or absent, not ${JSON.stringify(String(encoding).slice(0, 40))}.` }
-  const bytes = utf8Of(content)
-  const body = bytes.toString('utf8')
   try {
-    checkUtf8(bytes, { name: 'The body' })
-    // Valid JSON cannot contain a NUL character, so parsing throws an error that reports the character's position.
-    if (body.includes('\0')) parseJson(body, { name: 'The body' })
+    const body = decodeUtf8(content, 'The body')
+    // A database cannot store a NUL character. Valid JSON has none, so parsing throws an error with its position.
+    if (body.includes('\0')) parseJson(body, 'The body')
+    return { body, problem: null }
   } catch (error) {
-    return { body: body.replaceAll('\0', '\ufffd'), problem: errorMessage(error) }
+    return { body: content.toString().replaceAll('\0', '\ufffd'), problem: errorMessage(error) }
   }
-  return { body, problem: null }
 }
 
 function headersFrom(raw: Message): Record<string, string> | null {

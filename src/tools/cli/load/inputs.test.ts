@@ -15,15 +15,19 @@ async function inputsIn(content: string | Buffer): Promise<string[]> {
   return inputs
 }
 
-test('the input file yields the same inputs in every encoding and with every line ending', async () => {
+test('the input file yields the same inputs with LF, CRLF and a byte order mark', async () => {
   const lines = ['[{"a":"ë"}]', '{"b":2}', '3']
-  for (const end of ['\n', '\r\n\r\n', '\r']) {
-    const text = `\ufeff${lines.join(end)}`
-    for (const content of [text, Buffer.from(text + end, 'utf16le')]) expect(await inputsIn(content)).toEqual(lines)
-  }
+  for (const text of [lines.join('\n'), `\ufeff${lines.join('\r\n\r\n')}\r\n`]) expect(await inputsIn(text)).toEqual(lines)
 })
 
-test('the input file is refused if it is not NDJSON, or contains bytes that cannot be decoded', async () => {
-  await expect(inputsIn('[\n{"a":1},\n{"a":2}\n]')).rejects.toThrow('is not NDJSON at line 1: a JSON array')
-  await expect(inputsIn(Buffer.from('1\n"Zoë"\n', 'latin1'))).rejects.toThrow('line 2, column 4: the byte 0xEB')
+test.each([
+  ['a JSON array', '[\n{"a":1},\n{"a":2}\n]', 'line 1, is not JSON'],
+  ['lines that end in CR', '{"a":1}\r{"a":2}\r', 'line 1, is not JSON'],
+  ['an invalid later line', '1\n\n{a:1}\n', 'line 3, is not JSON'],
+  ['UTF-16', Buffer.from('\ufeff1\n', 'utf16le'), 'line 1, is not UTF-8'],
+  ['Latin-1', Buffer.from('1\n"Zoë"\n', 'latin1'), 'line 2, is not UTF-8'],
+  ['no bytes', '', 'is empty'],
+  ['only white space', '\ufeff\r\n \n', 'is empty'],
+])('an input file with %s is refused', async (_what, content, cause) => {
+  await expect(inputsIn(content)).rejects.toThrow(cause)
 })

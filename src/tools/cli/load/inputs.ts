@@ -1,11 +1,9 @@
 /** The sources of inputs for a load test: a JavaScript expression, a generator module, or lines of NDJSON. */
 import { createReadStream, existsSync } from 'node:fs'
 import type { Readable } from 'node:stream'
-import { FormatDetector } from '../../../edge/bulk/format-detector.ts'
 import { LineSplitter } from '../../../edge/bulk/line-splitter.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { findJsonSyntaxError } from '../../../std/json/json-syntax-error.ts'
-import { decodeUtf8 } from '../../../std/json/parse-json.ts'
+import { decodeUtf8, parseJson } from '../../../std/json/parse-json.ts'
 import type { Random } from '../../../std/random.ts'
 import { isThenable } from '../../../std/async/thenable.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
@@ -78,28 +76,27 @@ const lineBytesMax = 64 * 1024 ** 2
  * Reads one input per line from a file, or from standard input if `file` is '-'. Lines are split in the same way as in
  * a bulk request, and empty lines are skipped.
  *
- * Reading rejects with 'line-too-long', with 'body-not-json' if the file has another format or encoding, or with the
- * file's I/O error.
+ * Reading rejects with 'line-too-long', with 'body-not-json' at a line that is not UTF-8 or not JSON, with
+ * 'body-missing' if the file has no input, or with the file's I/O error.
  */
 function lineInputs(file: string): NextInput {
   const name = file === '-' ? 'Standard input' : file
   const stream: Readable = file === '-' ? process.stdin : createReadStream(file)
   const chunks = stream[Symbol.asyncIterator]() as AsyncIterator<Buffer>
   const splitter = new LineSplitter(lineBytesMax)
-  /** Detects input that is not NDJSON. Set to null after the first line that is valid JSON. */
-  let form: FormatDetector | null = new FormatDetector(name)
   let line = 0
+  let hasInput = false
   let ended = false
 
   const takeLine = (): string => {
-    const bytes = splitter.text()
     line += 1
-    if (form !== null && bytes.length > 0) {
-      if (findJsonSyntaxError(bytes.toString()) === null) form = null
-      const refusal = form?.refusal(bytes, line) ?? null
-      if (refusal !== null) throw refusal
-    }
-    return decodeUtf8(bytes, { name, line }).trim()
+    const lineName = `${name}, line ${line},`
+    const text = decodeUtf8(splitter.line, lineName).trim()
+    if (text === '') return text
+    // An invalid input at the start of a bulk request would make the node refuse the request's other inputs too.
+    parseJson(text, lineName)
+    hasInput = true
+    return text
   }
 
   const nextBufferedLine = (): string | null => {
@@ -117,6 +114,7 @@ function lineInputs(file: string): NextInput {
       if (chunk.done === true) {
         ended = true
         const last = splitter.finish() === 'line' ? takeLine() : ''
+        if (!hasInput) throw new HeadraceError('body-missing', `${name} is empty. Write one JSON input per line.`)
         return last === '' ? null : last
       }
       splitter.feed(chunk.value)

@@ -64,7 +64,7 @@ export class QueryInputs {
   /** Returns null if the input lacks a required parameter of the query. */
   #toQueryString(input: string): string | null {
     const { parameters, required } = this.#query
-    const document = parseJson(input, { name: 'An input' })
+    const document = parseJson(input, 'An input')
     if (typeof document !== 'object' || document === null || Array.isArray(document))
       throw new CliError(exitCodes.usage, 'query-parameters', 'The input of a query must be an object, such as {"sku":"a"}.')
     const fields = document as Readonly<Record<string, unknown>>

@@ -12,12 +12,11 @@ function planFrom(content: string | Buffer): Promise<number> {
   return plan(createTerminal(false), { available: 0.999 }, file)
 }
 
-test('the results file is read in the encodings that PowerShell writes', async () => {
-  const text = '\ufeff{"commands":1,"nodes":null}\r\n'
-  for (const content of [text, Buffer.from(text, 'utf16le')])
-    await expect(planFrom(content)).rejects.toThrow('a node restarted or reported nothing')
+test('the results file may have a byte order mark', async () => {
+  await expect(planFrom('\ufeff{"commands":1,"nodes":null}\r\n')).rejects.toThrow('a node restarted or reported nothing')
 })
 
-test('a results file with invalid JSON is refused with the line and column of the error', async () => {
-  await expect(planFrom('{\n"nodes":null,\n}')).rejects.toThrow('run.json is not JSON at line 2, column 13: a trailing comma')
+test('a results file that is not UTF-8 or not JSON is refused with that cause', async () => {
+  await expect(planFrom(Buffer.from('\ufeff{}', 'utf16le'))).rejects.toThrow('run.json is not UTF-8')
+  await expect(planFrom('{\n"nodes":null,\n}')).rejects.toThrow('run.json is not JSON at position 16')
 })

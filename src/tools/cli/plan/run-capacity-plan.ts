@@ -5,7 +5,6 @@ import { limitTable } from '../../../app/options.ts'
 import { predictQueue } from '../../../operate/models/batch-queueing-model.ts'
 import { smallResultBytes } from '../../../operate/models/outcome-storage-costs.ts'
 import { assumed, type PartitionPlan } from '../../../operate/models/partition-capacity.ts'
-import { utf8Of } from '../../../std/json/encoding.ts'
 import { formatBytes, formatCount, formatDuration, pluralize } from '../../../std/text/format.ts'
 import { decodeUtf8, parseJson } from '../../../std/json/parse-json.ts'
 import { CliError, exitCodes, usageError } from '../shell/exit-codes.ts'
@@ -114,7 +113,7 @@ async function readLoadDocument(file: string): Promise<LoadDocument> {
   const name = file === '-' ? 'Standard input' : file
   let document: unknown
   try {
-    document = parseJson(decodeUtf8(utf8Of(content), { name }), { name })
+    document = parseJson(decodeUtf8(content, name), name)
   } catch (error) {
     throw failure(errorMessage(error))
   }

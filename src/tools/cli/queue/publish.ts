@@ -71,7 +71,7 @@ async function reportStatus(terminal: Terminal, topic: QueueTopic, group: string
 
 function parseBody(body: string): unknown {
   try {
-    return parseJson(body, { name: 'The message' })
+    return parseJson(body, 'The message')
   } catch (error) {
     throw new HeadraceError('message-invalid', errorMessage(error))
   }
