@@ -24,7 +24,7 @@ import { drizzle1 } from './test/support/drizzle-1.ts'
 const here = (path: string): string => fileURLToPath(new URL(path, import.meta.url))
 
 const { exports: entries } = JSON.parse(readFileSync(here('./package.json'), 'utf8')) as {
-  exports: Record<string, string | { readonly default: string }>
+  exports: Record<string, string | { readonly node?: string; readonly default: string }>
 }
 
 /** Maps the import name of each entry point of the package to its source file. */
@@ -34,7 +34,7 @@ const alias = Object.entries(entries).flatMap(([subpath, target]) =>
     : [
         {
           find: new RegExp(`^headrace${subpath.slice(1)}$`),
-          replacement: here(target.default.replace('./dist/bundle/', './src/').replace(/\.js$/, '.ts')),
+          replacement: here((target.node ?? target.default).replace('./dist/bundle/', './src/').replace(/\.js$/, '.ts')),
         },
       ],
 )

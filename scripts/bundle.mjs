@@ -45,7 +45,8 @@ for (const file of copiedFiles) fs.cpSync(`dist/${file}`, `dist/bundle/${file}`)
  */
 function bundlePackage() {
   const { exports } = JSON.parse(fs.readFileSync('package.json', 'utf8'))
-  const entries = Object.values(exports).flatMap((target) => target.default?.slice('./dist/bundle/'.length, -'.js'.length) ?? [])
+  const files = Object.values(exports).flatMap((target) => [target.default, target.node])
+  const entries = files.flatMap((file) => file?.slice('./dist/bundle/'.length, -'.js'.length) ?? [])
   const input = Object.fromEntries([...entries, ...processes].map((name) => [name, compiled(name)]))
   let chunks
   const name = (id, graph) => {

@@ -10,7 +10,6 @@ import { checkedId, newId } from './ids.ts'
 import { Deadline } from './deadline.ts'
 import { parametersOf } from './query-parameters.ts'
 import { NodeSelector, platformClock } from './node-selector.ts'
-import { platformFetch, streamingFetch } from './platform-fetch.ts'
 import { RetryLoop } from './retry-loop.ts'
 import { SharedStreams } from './shared-streams.ts'
 import type { CallOptions, Client, CommandOptions, GivenHeaders, HeadersOption, WatchOptions, WithAnyHeaders } from './types.ts'
@@ -36,7 +35,7 @@ export interface ClientOptions {
   readonly timeoutMs?: number | undefined
   /** Limits the retries of requests that overloaded nodes have refused, as a fraction of all calls. Default: 0.2. */
   readonly retryShare?: number | undefined
-  /** The `fetch` implementation to use. Default: the platform's `fetch`. */
+  /** The `fetch` implementation to use. Default: undici's global dispatcher in Node.js, and the global `fetch` elsewhere. */
   readonly fetch?: Fetch | undefined
 }
 
@@ -63,8 +62,21 @@ const timeoutMsMax = 2 ** 31 - 1
  * Throws 'option-invalid' or 'option-unknown'.
  */
 export function createClient<Of extends App = App>(options: ClientOptions): Client<Of> {
+  return createClientWith(platformFetch, options)
+}
+
+const platformFetch: Fetch = (url, init) => globalThis.fetch(url, init)
+
+/** The platform's `fetch` for an endless response, which no HTTP cache may buffer. */
+const streamingFetch: Fetch = (url, init) => {
+  const uncached = { ...init, cache: 'no-store' as const }
+  return globalThis.fetch(url, uncached)
+}
+
+/** `defaultFetch` sends the commands and queries, unless the options have a `fetch`. */
+export function createClientWith<Of extends App>(defaultFetch: Fetch, options: ClientOptions): Client<Of> {
   checkNames('A client', options, optionNames)
-  const { headers, retryShare = 0.2, fetch = platformFetch() } = options
+  const { headers, retryShare = 0.2, fetch = defaultFetch } = options
   const timeoutMsDefault = checkedNumber('timeoutMs', options.timeoutMs ?? 30_000, 1, timeoutMsMax)
   const urls = urlsOf(options.urls)
   const retryLoop = new RetryLoop({

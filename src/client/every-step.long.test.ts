@@ -7,7 +7,7 @@ import { expect, test } from 'vitest'
 import { type Shop, type shop, startShop } from '../../test/http/fixture.ts'
 import { afterTest } from '../../test/support/apps.ts'
 import { injectAtEveryStep, type CallResult, type Scenario } from '../../test/support/every-step.ts'
-import { type Client, ClientError, createClient } from './index.ts'
+import { type Client, ClientError, createClient } from './node.ts'
 
 type ShopClient = Client<ReturnType<typeof shop>>
 

@@ -1,4 +1,4 @@
-/** `headrace/client`: a typed client for an app, which runs in browsers and on servers. It loads no dependencies and no server code. */
+/** `headrace/client`: a typed client for an app, which runs in browsers and on servers. It loads no server code. */
 export { createClient, type ClientOptions } from './client.ts'
 export { ClientError } from './error.ts'
 export { watch } from './watch.ts'

@@ -18,7 +18,7 @@ import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { deferred } from '../std/async/deferred.ts'
 import { freePort } from '../std/net/free-port.ts'
 import { sendCommand, sendQuery } from './send-and-wait.ts'
-import { ClientError, type ClientOptions, createClient, type Fetch } from './index.ts'
+import { ClientError, type ClientOptions, createClient, type Fetch } from './node.ts'
 import { RetryLoop } from './retry-loop.ts'
 
 type Handler = (request: IncomingMessage, response: ServerResponse, number: number) => void

@@ -35,7 +35,7 @@ export function entryFiles(): Record<string, string> {
   const [code, extension] = [codeFolder(), codeExtension()]
   const files: Record<string, string> = {}
   for (const [subpath, target] of Object.entries(packageDocument.exports)) {
-    const file = typeof target === 'string' ? target : target.default
+    const file = typeof target === 'string' ? target : (target.node ?? target.default)
     if (!file.startsWith('./dist/bundle/')) continue
     files[packageDocument.name + subpath.slice(1)] = join(code, file.slice('./dist/bundle/'.length).replace(/\.js$/, extension))
   }

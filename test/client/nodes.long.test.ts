@@ -1,7 +1,7 @@
 /** Tests the client against several real nodes, while one node is killed and restarted. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { type Client, createClient } from '../../src/client/index.ts'
+import { type Client, createClient } from '../../src/client/node.ts'
 import { pause } from '../../src/std/async/backoff.ts'
 import type social from '../../examples/social/app.ts'
 import { social as app, startNode, temporaryFolder } from '../cli/headrace.ts'

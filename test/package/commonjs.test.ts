@@ -13,7 +13,9 @@ const relativeImport = /\b(?:from |import\(?\s*)"(\.[^"]+)"/g
 test('no file that an entry point imports, statically or dynamically, uses import.meta', () => {
   const read = (file: string): string => readFileSync(path.join(root, file), 'utf8')
   const loaded = new Set(
-    Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [path.posix.normalize(target.default)])),
+    Object.values(packageJson.exports).flatMap((target) =>
+      typeof target === 'string' ? [] : [path.posix.normalize(target.node ?? target.default)],
+    ),
   )
   for (const file of loaded)
     for (const [, imported = ''] of read(file).matchAll(relativeImport)) loaded.add(path.posix.join(path.posix.dirname(file), imported))

@@ -40,13 +40,13 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // The testing entry point runs a whole app, so it may load every part. An app needs croner, because `nextCronTime` is synchronous.
   testing: { parts, packages: ['croner'] },
-  client: { parts: [], packages: [] },
+  client: { parts: [], packages: ['undici'] },
   server: { parts: [], packages: ['fastify', 'fastify-plugin', 'prom-client'] },
 }
 
-function loadedBy(name: string): string[] {
+function loadedBy(name: string, ...flags: string[]): string[] {
   const program = fileURLToPath(new URL('loaded.mjs', import.meta.url))
-  const { stdout, stderr } = spawnSync(process.execPath, [program, name], { cwd: root, encoding: 'utf8', timeout: 60_000 })
+  const { stdout, stderr } = spawnSync(process.execPath, [...flags, program, name], { cwd: root, encoding: 'utf8', timeout: 60_000 })
   const lines = stdout.trimEnd().split('\n')
   if (lines.pop() !== 'loaded') throw new Error(`${name} could not be loaded:\n${stderr}`)
   return lines
@@ -69,7 +69,7 @@ test.each(Object.entries(mayLoad))('headrace/%s loads only its allowed parts and
 })
 
 test('each bundled entry point exports the same names as its compiled file', () => {
-  const files = Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [target.default]))
+  const files = Object.values(packageJson.exports).flatMap((target) => (typeof target === 'string' ? [] : [target.node ?? target.default]))
   const program = `
     import { deepStrictEqual } from 'node:assert'
     const namesOf = async (file) => Object.keys(await import(file))
@@ -78,8 +78,12 @@ test('each bundled entry point exports the same names as its compiled file', () 
   expect(result.status, result.stderr).toBe(0)
 })
 
-test('headrace/client loads nothing from Node.js, so that it also works in browsers', () => {
-  const loaded = loadedBy('headrace/client')
+test('headrace/client uses undici in Node.js', () => {
+  expect(loadedBy('headrace/client')).toContainEqual(expect.stringContaining('/node_modules/undici/'))
+})
+
+test.each(['module', 'bun', 'deno'])('under the condition %s, headrace/client loads nothing from Node.js, as in a browser', (condition) => {
+  const loaded = loadedBy('headrace/client', `--conditions=${condition}`)
   expect(loaded.filter((url) => !url.startsWith(bundle))).toEqual([])
   const modules = loaded.flatMap((url) => modulesIn(new URL(url)))
   expect(modules.filter((file) => !file.startsWith('client/')).sort()).toEqual([

@@ -29,5 +29,5 @@ export function sources(): SourceFile[] {
 
 export const packageJson = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as {
   readonly version: string
-  readonly exports: Readonly<Record<string, string | { readonly default: string }>>
+  readonly exports: Readonly<Record<string, string | { readonly node?: string; readonly default: string }>>
 }

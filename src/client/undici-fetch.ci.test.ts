@@ -1,5 +1,5 @@
 /**
- * Compares the client's fast path, which calls undici's dispatcher directly, with `fetch`. The server must receive the
+ * Compares `undiciFetch`, which calls undici's dispatcher directly, with `fetch`. The server must receive the
  * same request, and the caller must receive the same response.
  */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
@@ -11,10 +11,10 @@ import { expect, test, vi } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { refusingAddress } from '../../test/support/refusing-address.ts'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
-import { createClient } from './client.ts'
+import { createClient } from './node.ts'
 import { sendRequest, type Reply } from './single-request.ts'
 import { Deadline } from './deadline.ts'
-import { platformFetch } from './platform-fetch.ts'
+import { undiciFetch } from './undici-fetch.ts'
 
 interface ReceivedRequest {
   readonly url: string | undefined
@@ -34,7 +34,7 @@ async function serve(
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, received }
 }
 
-const post = (url: string, headers: Record<string, string> = {}, fetch = platformFetch(), limitMs = 60_000): Promise<Reply> =>
+const post = (url: string, headers: Record<string, string> = {}, fetch = undiciFetch(), limitMs = 60_000): Promise<Reply> =>
   sendRequest(
     fetch,
     url,
@@ -73,7 +73,7 @@ test.each([
 test('a redirect is followed, and later requests to the redirecting server are sent by fetch', async () => {
   const target = await serve()
   const { url, received } = await serve((_request, response) => response.writeHead(308, { location: `${target.url}/there` }).end())
-  const short = platformFetch()
+  const short = undiciFetch()
   for (const _ of [1, 2]) expect(await post(url, {}, short)).toMatchObject({ status: 200, text: '{}' })
   expect(received.map(wasFetched)).toEqual([false, true, true])
   expect(target.received).toHaveLength(2)
@@ -102,58 +102,45 @@ test('a query requests compression, and a compressed response is decoded even if
   expect(await createClient({ urls: url }).a({}, { id: 'a' })).toEqual({ id: 'a', status: 'committed' })
 })
 
-test('the client loads on a platform without TextDecoder', async () => {
-  vi.stubGlobal('TextDecoder', undefined)
-  afterTest(() => vi.unstubAllGlobals())
-  expect(await import(`${new URL('undici-dispatch.ts', import.meta.url).pathname}?anew`)).toHaveProperty('dispatch')
-})
-
-test('the fast path uses the same global dispatcher as fetch, and preserves the case of header names', async () => {
-  await fetch((await serve()).url)
-  const dispatched: [number, unknown][] = []
-  for (const version of [1, 2]) {
-    const key = Symbol.for(`undici.globalDispatcher.${version}`)
-    const before: unknown = Reflect.get(globalThis, key)
-    afterTest(() => Reflect.set(globalThis, key, before))
-    const dispatch = ({ headers }: { headers: Record<string, string> }, handler: object): never => {
-      // An interceptor may copy the handler, so the handler's methods must be its own enumerable properties.
-      if (!Object.keys(handler).some((name) => /^on(?:Response)?Data$/.test(name))) throw new Error('no handler')
-      dispatched.push([version, headers['Authorization']])
-      throw new Error('asked')
-    }
-    Reflect.set(globalThis, key, { dispatch })
-  }
-  for (const implementation of [fetch, platformFetch()]) await post(`http://${refusingAddress}`, { Authorization: 'ann' }, implementation)
-  expect(dispatched).toEqual([[expect.any(Number), 'ann'], dispatched[0]])
+test('an interceptor may copy the handler, and sees the case of header names', async () => {
+  const { url } = await serve()
+  const before = getGlobalDispatcher()
+  afterTest(() => setGlobalDispatcher(before))
+  const seen: unknown[] = []
+  setGlobalDispatcher(
+    new Agent().compose((next) => (request, handler) => {
+      seen.push(request.headers)
+      return next(request, { ...handler })
+    }),
+  )
+  expect(await post(url, { Authorization: 'ann' })).toMatchObject({ status: 200, text: '{}' })
+  expect(seen).toMatchObject([{ Authorization: 'ann' }])
 })
 
 test('a request that times out is aborted, and a network error is the same as with fetch', async () => {
   useSteppedClock()
   let closed = false
   const { url } = await serve((request) => request.socket.on('close', () => (closed = true)))
-  expect(await post(url, {}, platformFetch(), 500)).toMatchObject({ status: 0, timedOut: true })
+  expect(await post(url, {}, undiciFetch(), 500)).toMatchObject({ status: 0, timedOut: true })
   await expect.poll(() => closed).toBe(true)
   const { error } = await post(`http://${refusingAddress}`)
   expect(error).toMatchObject({ name: 'TypeError', message: 'fetch failed', cause: { code: 'ECONNREFUSED' } })
 })
 
-test('the fast path respects a replaced fetch, a custom global dispatcher, and tracing subscribers', async () => {
+test('a request uses the same global dispatcher as fetch, and tracing subscribers see it', async () => {
   const { url, received } = await serve()
-  const short = platformFetch()
-  const source = String(fetch)
-  const spy = Object.assign(vi.spyOn(globalThis, 'fetch'), { toString: () => source })
-  await post(url, {}, short).finally(() => spy.mockRestore())
-
+  const short = undiciFetch()
   const before = getGlobalDispatcher()
   afterTest(() => setGlobalDispatcher(before))
   setGlobalDispatcher(new Agent().compose((next) => (request, handler) => next({ ...request, path: '/by-the-dispatcher' }, handler)))
   const traced = vi.fn()
   subscribe('undici:request:create', traced)
   await post(url, {}, short).finally(() => unsubscribe('undici:request:create', traced))
+  await post(url, {}, fetch)
 
   expect(received.map((each) => [wasFetched(each), each.url])).toEqual([
-    [true, '/commands/a'],
     [false, '/by-the-dispatcher'],
+    [true, '/by-the-dispatcher'],
   ])
   expect(traced).toHaveBeenCalledOnce()
 })
