@@ -58,9 +58,14 @@ test('an empty tsconfig.json has no options, and any other value than an object 
   const source = { 'mail.ts': `${decorated}\nconsole.log('loaded')`, 'empty.json': '' }
   const empty = ['', ' \n', '\uFEFF', '// later', '/* later */', '{ "extends": "./empty.json" }']
   const output = await outputOf(
-    [...empty, 'null'].map((text) => ({ ...source, 'tsconfig.json': text })),
+    [...empty, '7'].map((text) => ({ ...source, 'tsconfig.json': text })),
     newProject(),
   )
-  expect(output.filter((line) => line === 'loaded')).toHaveLength(empty.length + 1)
-  expect(output.filter((line) => line.includes('tsconfig.json'))).toEqual([expect.stringContaining('must contain a JSON object')])
+  expect(output.filter((line) => line === 'loaded')).toHaveLength(empty.length)
+  expect(output.filter((line) => line.includes('tsconfig.json'))).toEqual([expect.stringContaining('Failed to parse tsconfig')])
+})
+
+test('JSX is refused if its tsconfig.json extends a file that is missing', async () => {
+  const output = await outputOf([{ ...mail({}), 'tsconfig.json': { extends: '@team/config' } }], newProject())
+  expect(output.join()).toMatch(/The JSX in .*mail\.tsx depends on tsconfig\.json.*'@team\/config' not found/)
 })

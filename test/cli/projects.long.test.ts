@@ -77,8 +77,10 @@ describe('decorators', () => {
     expect(await outputOf(cwd)).toMatch(/^design:type Number\nprice/)
     writeProject({ 'types.ts': String(entity['types.ts']).replace('number', 'string') }, cwd)
     expect(await outputOf(cwd)).toMatch(/^design:type String\nprice/)
-    writeProject(config(legacy), cwd)
+    writeProject({ 'tsconfig.json': { extends: './base.json' }, 'base.json': { compilerOptions: legacy } }, cwd)
     expect(await outputOf(cwd)).toMatch(/^price/)
+    writeProject({ 'base.json': { compilerOptions: { ...legacy, emitDecoratorMetadata: true } } }, cwd)
+    expect(await outputOf(cwd)).toMatch(/^design:type String\nprice/)
   })
 
   test('are refused in a project with only TypeScript 7, and the remedy works', async () => {
@@ -91,18 +93,14 @@ describe('decorators', () => {
   const method = `const Log = (): any => (_target: object, name?: string) => console.log(name)
     @Log() class Shop { constructor(@Log() readonly a: string) {} @Log() buy(@Log() item: string) {} }`
 
-  test('on classes, methods and parameters work without a compiler, if they are legacy decorators', async () => {
-    expect((await outputOf(writeProject({ ...config(legacy), 'main.ts': method }))).split('\n').toSorted().join(' ')).toBe(
-      ' buy buy undefined undefined',
-    )
-  })
-
-  test('run as legacy decorators with a warning, if there is no tsconfig.json', async () => {
-    const { stdout, stderr } = await headrace(['run', 'main.ts'], { cwd: writeProject({ 'main.ts': method }) })
-    expect([stdout, stderr]).toEqual([expect.stringContaining('buy'), expect.stringContaining('They run as legacy decorators')])
-  })
-
   test.each<[string, ProjectFiles, string]>([
+    ['on a method, without a compiler', { ...config(legacy), 'main.ts': method }, 'need the TypeScript compiler'],
+    ['on a method, without a tsconfig.json', { 'main.ts': method }, 'there is no tsconfig.json'],
+    [
+      'on a parameter property, without a compiler',
+      { ...config(legacy), 'main.ts': 'class A { constructor(@Log() readonly a: string) {} }' },
+      'need the TypeScript compiler',
+    ],
     ['on a field, without a compiler', { ...config(legacy), ...entity }, 'need the TypeScript compiler'],
     [
       'of the standard kind, without a compiler',
@@ -110,7 +108,11 @@ describe('decorators', () => {
       'need the TypeScript compiler',
     ],
     ['on a field, without a tsconfig.json', entity, 'there is no tsconfig.json'],
-    ['on a field, with an incomplete tsconfig.json', { 'tsconfig.json': { extends: '@team/config' }, ...entity }, "extends '@team/config'"],
+    [
+      'on a field, with an incomplete tsconfig.json',
+      { 'tsconfig.json': { extends: '@team/config' }, ...entity },
+      "'@team/config' not found",
+    ],
   ])('%s stop the start', async (_case, files, message) => {
     const ended = await headrace(['start', 'main.ts', '--json'], { cwd: writeProject(files) })
     expect(onlyDocument(ended)).toMatchObject({ error: { code: 'file-failed', message: expect.stringContaining(message) as string } })
@@ -126,7 +128,7 @@ describe('path aliases', () => {
   test.each(['module', 'commonjs'])('work in every form of import, in a project of the type %s', async (type) => {
     const cwd = writeProject({
       'package.json': { type, imports: { '#lib/*': './src/*.js' } },
-      'tsconfig.json': { extends: '@team/not-installed', compilerOptions: { paths: { '@/*': ['./src/*'] } } },
+      'tsconfig.json': { compilerOptions: { paths: { '@/*': ['./src/*'] } } },
       'src/one.ts': 'export const one: object = {}',
       'src/again.ts': "export * from '#lib/one'",
       'src/required.cts': "import again = require('@/again')\nexport = { one: again.one }",
@@ -139,6 +141,11 @@ describe('path aliases', () => {
         console.log((function (this: unknown) { return this })(), "import '@/one'")`,
     })
     expect(await outputOf(cwd)).toBe("[ true, true, true ]\n[ true, true ]\nundefined import '@/one'\n")
+  })
+
+  test('are not needed by an app whose tsconfig.json extends a package that is not installed', async () => {
+    const cwd = writeProject({ 'tsconfig.json': { extends: '@team/not-installed' }, 'main.ts': "console.log('loaded' as string)" })
+    expect(await outputOf(cwd)).toBe('loaded\n')
   })
 
   test('that lead to no file are named in the error', async () => {

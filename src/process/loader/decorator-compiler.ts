@@ -54,13 +54,12 @@ export class DecoratorCompiler {
     }
   }
 
-  /** Returns the file as JavaScript with its imports unchanged, or null if the project has no compiler. Throws a `CompileError`. */
-  compile(file: string, source: string, config: Tsconfig): string | null {
+  /** Returns the file as JavaScript with its imports unchanged. Throws a `CompileError`. */
+  compile(file: string, source: string, config: Tsconfig): string {
     const compiler = loadCompiler(file)
-    if (compiler === null) return null
     const { ts } = compiler
     const { options, fileNames } = parseTsconfig(ts, config.file)
-    const inputs = [compiler.file, ...config.chain]
+    const inputs = [compiler.file, config.file]
     let code = ''
     if (options.emitDecoratorMetadata === true) {
       // The metadata of a field depends on other files. For example, an imported enum is recorded as String or Number.
@@ -99,7 +98,7 @@ export class DecoratorCompiler {
   }
 
   #digest(source: string, config: Tsconfig, inputs: readonly string[]): string {
-    return digestOf(JSON.stringify([source, config.chain, inputs.map((input) => this.#stampOf(input))]))
+    return digestOf(JSON.stringify([source, config.file, config.options, inputs.map((input) => this.#stampOf(input))]))
   }
 
   #stampOf(file: string): string {
@@ -126,7 +125,7 @@ export class DecoratorCompiler {
   }
 }
 
-function loadCompiler(source: string): Compiler | null {
+function loadCompiler(source: string): Compiler {
   const require = createRequire(source)
   for (const name of compilerPackages) {
     let file: string
@@ -138,7 +137,9 @@ function loadCompiler(source: string): Compiler | null {
     const ts = require(file) as typeof TypeScript
     if (typeof ts.createProgram === 'function') return { ts, file }
   }
-  return null
+  throw new CompileError(
+    `${source} has decorators, which need the TypeScript compiler: npm install @typescript/typescript6. The package typescript also works, up to version 6.`,
+  )
 }
 
 /** Reads the project's options, and replaces the options that decide only where and in which form tsc writes its output. */

@@ -12,7 +12,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Jiti, JitiOptions, TransformOptions } from 'jiti'
 import { claimFolder } from '../../std/os/private-files.ts'
-import { escapeForDisplay } from '../../std/text/escape.ts'
 import { entryFiles } from '../package-info.ts'
 import { CompileError, DecoratorCompiler } from './decorator-compiler.ts'
 import { withJsx } from './jsx.ts'
@@ -33,9 +32,8 @@ export async function importModule(path: string, options: JitiOptions = {}): Pro
   const { createJiti } = createRequire(import.meta.url)('jiti') as typeof import('jiti')
   const [entries, configs, cache] = [entryFiles(), new Tsconfigs(), cacheFolder()]
   const shared = { interopDefault: false, extensions: sourceExtensions, ...options }
-  // Earlier releases cached code in which decorators were skipped. The subfolder keeps that code from being used.
-  const stripper = createJiti(import.meta.url, { ...shared, fsCache: cache && join(cache, '2') })
-  const strip: Strip = (file) => stripper.transform(withJsx(file, configs.of(file.filename ?? path)?.options))
+  const stripper = createJiti(import.meta.url, { ...shared, fsCache: cache && join(cache, 'stripped') })
+  const strip: Strip = (file) => stripper.transform(withJsx(file, configs.of(file.filename ?? path)))
   const decorators = new DecoratorCompiler(path, cache)
 
   const addAliases = (importer: string, require: Jiti, load: Jiti['import'], resolveUrl: Jiti['esmResolve']): unknown[] => {
@@ -72,35 +70,19 @@ function compile(file: TransformOptions, strip: Strip, decorators: DecoratorComp
   const cached = config && decorators.cached(filename, source, config)
   if (cached !== null) return fromJavaScript(cached)
 
-  const undecorated = strip({ ...file, babel: { plugins: [refuseDecorators(() => true)] } })
+  const undecorated = strip({ ...file, babel: { plugins: [refuseDecorators] } })
   // The parser of jiti rejects some of the syntax of standard decorators before it calls any plugin.
   const hasDecorators =
     isFailure(undecorated) && (undecorated.includes(decoratorFound) || /(?:^|\bexport|\bdefault|\{)\s*@[\w$(]/m.test(source))
   if (!hasDecorators) return undecorated
 
-  const compiled = config?.problem === null ? decorators.compile(filename, source, config) : null
-  if (compiled !== null) return fromJavaScript(compiled)
-
-  // Without a compiler, jiti can still apply legacy decorators to classes, methods and parameters. The added line gives
-  // this result its own cache key, so that the next start looks for a compiler again.
-  const unreadable = config === null ? 'there is no tsconfig.json' : config.problem
-  const isLegacy = config?.options.experimentalDecorators === true
-  const unknownKind = `${filename} has decorators, whose meaning depends on tsconfig.json, but ${unreadable}.`
-  if (isLegacy || unreadable !== null) {
-    const plugins = [refuseDecorators((decorated) => decorated.endsWith('Property'))]
-    const legacy = strip({ ...file, source: `${source}\n// legacy decorators`, babel: { plugins } })
-    if (!isFailure(legacy)) {
-      // Earlier releases needed no tsconfig.json, so a deployment without that file must still start.
-      const warning = `${unknownKind} They run as legacy decorators, which is wrong for standard decorators.`
-      if (!isLegacy) process.emitWarning(escapeForDisplay(warning))
-      return legacy
-    }
+  if (config === null || config.problem !== null) {
+    const reason = config?.problem ?? 'there is no tsconfig.json'
+    throw new CompileError(
+      `${filename} has decorators, whose meaning depends on tsconfig.json, but ${reason}. Correct or install that file.`,
+    )
   }
-  throw new CompileError(
-    unreadable === null
-      ? `${filename} has decorators, which need the TypeScript compiler: npm install @typescript/typescript6. The package typescript also works, up to version 6.`
-      : `${unknownKind} Correct or install that file.`,
-  )
+  return fromJavaScript(decorators.compile(filename, source, config))
 }
 
 const decoratorFound = 'HEADRACE_DECORATOR_FOUND'
@@ -109,20 +91,17 @@ const decoratorFound = 'HEADRACE_DECORATOR_FOUND'
 const isFailure = (code: string): boolean => code.startsWith('exports.__JITI_ERROR__')
 
 interface BabelNode {
-  readonly type: string
   readonly decorators?: readonly unknown[] | null
 }
 
-/** Returns a Babel plugin that fails before any other plugin runs, if the file has a decorator on a refused type of node. */
-function refuseDecorators(
-  isRefused: (nodeType: string) => boolean,
-): (babel: { types: { traverseFast(root: BabelNode, visit: (node: BabelNode) => void): void } }) => object {
-  return ({ types }) => ({
+/** A Babel plugin that fails before any other plugin runs, if the file has a decorator. */
+function refuseDecorators({ types }: { types: { traverseFast(root: BabelNode, visit: (node: BabelNode) => void): void } }): object {
+  return {
     pre: ({ ast }: { ast: BabelNode }) =>
-      types.traverseFast(ast, ({ type, decorators }) => {
-        if ((decorators?.length ?? 0) > 0 && isRefused(type) && type !== 'TSParameterProperty') throw new Error(decoratorFound)
+      types.traverseFast(ast, ({ decorators }) => {
+        if ((decorators?.length ?? 0) > 0) throw new Error(decoratorFound)
       }),
-  })
+  }
 }
 
 /** Returns false to disable the cache. jiti's default folder is shared by all users, who could read the app or inject code. */

@@ -3,7 +3,8 @@
  * So they are part of the key of jiti's cache, and jiti keeps the import of a factory that only JSX uses.
  */
 import type { TransformOptions } from 'jiti'
-import type { CompilerOptions } from './tsconfig.ts'
+import { CompileError } from './decorator-compiler.ts'
+import type { CompilerOptions, Tsconfig } from './tsconfig.ts'
 
 /** The file's own pragmas take priority over the options. */
 export function jsxPragmas(file: string, source: string, options: CompilerOptions = {}): Readonly<Record<string, string>> | null {
@@ -18,9 +19,12 @@ export function jsxPragmas(file: string, source: string, options: CompilerOption
   return { jsxRuntime, jsx, jsxFrag: own('jsxFrag') ?? options.jsxFragmentFactory ?? 'React.Fragment' }
 }
 
-export function withJsx(file: TransformOptions, options: CompilerOptions | undefined): TransformOptions {
-  const pragmas = jsxPragmas(file.filename ?? '', file.source, options)
+/** Throws a `CompileError` if the file needs a configuration that cannot be read. */
+export function withJsx(file: TransformOptions, config: Tsconfig | null): TransformOptions {
+  const pragmas = jsxPragmas(file.filename ?? '', file.source, config?.options)
   if (pragmas === null) return file
+  if (config?.problem)
+    throw new CompileError(`The JSX in ${file.filename} depends on tsconfig.json, but ${config.problem}. Correct or install that file.`)
   const comments = Object.entries(pragmas).map(([name, value]) => `\n/** @${name} ${value} */`)
   return { ...file, source: file.source + comments.join(''), jsx: { throwIfNamespace: false } }
 }

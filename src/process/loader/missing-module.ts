@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { matchPaths } from './path-aliases.ts'
+import { aliasPatternOf } from './path-aliases.ts'
 import { Tsconfigs } from './tsconfig.ts'
 
 /** Returns the cause and the remedy, or null if the message is not about a missing package or alias. */
@@ -15,9 +15,10 @@ export function explainMissingModule(message: string, entryFile: string): string
   const config = new Tsconfigs().of(importer)
   const missing = `'${name}', which ${importer} imports, cannot be found.`
 
-  const alias = matchPaths(name, config?.options ?? {})
-  if (alias !== null && alias.pattern !== '*' && !alias.targets.some((target) => target.includes('node_modules')))
-    return `${missing} The alias '${alias.pattern}' of ${config?.file} leads to no source file at ${alias.targets.join(' or ')}.`
+  const pattern = aliasPatternOf(name, config)
+  const targets = config?.targetsOf(name) ?? []
+  if (pattern !== undefined && pattern !== '*' && !targets.some((target) => target.includes('node_modules')))
+    return `${missing} The alias '${pattern}' of ${config?.file} leads to no source file at ${targets.join(' or ')}.`
   if (name.startsWith('#')) return `${missing} No entry under "imports" in package.json, or "paths" in tsconfig.json, leads to a file.`
   if (config?.problem) return `${missing} It may be a path alias, but ${config.problem}. Correct or install that file.`
 

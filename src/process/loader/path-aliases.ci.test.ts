@@ -95,7 +95,7 @@ describe('the advice for a missing module', () => {
 
   test.each<[string, string, ProjectFiles]>([
     ['@app/db', "The alias '@app/*'", paths({ '@app/*': ['./src/*'] })],
-    ['@app/db', "extends './base.json', which does not exist", { 'tsconfig.json': { extends: './base.json' } }],
+    ['@app/db', "'./base.json' not found", { 'tsconfig.json': { extends: './base.json' } }],
     ['#db', '"imports" in package.json', {}],
     ...['@/db', '~/db', '~db', '$lib/db', 'lib/db'].map((name): [string, string, ProjectFiles] => [
       name,

@@ -2,10 +2,10 @@
  * Resolves path aliases as tsc does: `paths` and `baseUrl` of tsconfig.json, and `imports` of package.json. A
  * declaration file is never a result, because it has no code. Such an import is left to the installed package.
  */
-import { readFileSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
 import { dirname, isAbsolute, join, resolve, sep } from 'node:path'
-import { type CompilerOptions, isFile, type Tsconfig } from './tsconfig.ts'
+import type { Tsconfig } from './tsconfig.ts'
 
 /** The extensions that jiti loads by default, in its order, and `.jsx`. */
 export const sourceExtensions = ['.js', '.mjs', '.cjs', '.ts', '.tsx', '.mts', '.cts', '.mtsx', '.ctsx', '.jsx']
@@ -18,45 +18,40 @@ export function resolveAlias(name: string, importer: string, config: Tsconfig | 
   // jiti finds `mail.ts` under the name `./mail.js`, but not `mail.tsx`.
   if (/^\.\.?\/.*\.js$/.test(name)) return findJsxFile(resolve(dirname(importer), name))
   if (/^\.\.?(?:\/|$)|^(?:file|data):/.test(name) || isAbsolute(name) || isBuiltin(name)) return null
-  const options = config?.options ?? {}
-  const mapped = matchPaths(name, options)?.targets ?? (options.baseUrl ? [resolve(options.baseUrl, name)] : [])
+  const mapped = (config?.targetsOf(name) ?? []).map((path) => resolve(path))
   const candidates = [
     // An alias such as "*": ["node_modules/*"] names the package itself, which Node.js resolves by its `exports`.
     ...mapped.filter((path) => !path.endsWith(join(sep, 'node_modules', name))),
-    ...(name.startsWith('#') ? matchImports(name, importer, options, kind) : []),
+    ...(name.startsWith('#') ? matchImports(name, importer, config, kind) : []),
   ]
   return candidates.map(findModule).find((file) => file !== undefined) ?? null
 }
 
-/** Returns the pattern in `paths` that matches a name, and the absolute paths to try. */
-export function matchPaths(
-  name: string,
-  { paths, baseUrl, pathsFolder = '' }: CompilerOptions,
-): { pattern: string; targets: string[] } | null {
-  const match = bestMatch(name, Object.keys(paths ?? {}))
-  if (match === null) return null
-  const targets = [paths?.[match.pattern] ?? []].flat().map((target) => resolve(baseUrl ?? pathsFolder, match.substitute(target)))
-  return { pattern: match.pattern, targets }
+/** Returns the pattern in `paths` that matches a name. */
+export function aliasPatternOf(name: string, config: Tsconfig | null): string | undefined {
+  return bestMatch(name, Object.keys(config?.options.paths ?? {}))?.pattern
 }
 
 /** Returns the paths that `imports` in the nearest package.json gives for a name. The source of a compiled file comes first. */
-function matchImports(name: string, importer: string, options: CompilerOptions, kind: ImportKind): string[] {
+function matchImports(name: string, importer: string, config: Tsconfig | null, kind: ImportKind): string[] {
   let folder = dirname(importer)
   while (!isFile(join(folder, 'package.json')) && folder !== dirname(folder)) folder = dirname(folder)
   const imports = readPackageJson(folder).imports ?? {}
   const match = bestMatch(name, Object.keys(imports))
   if (match === null) return []
-  const conditions = ['types', 'node', kind, 'default', ...(options.customConditions ?? [])]
+  const conditions = ['types', 'node', kind, 'default', ...(config?.options.customConditions ?? [])]
   const targetsOf = (value: unknown): string[] => {
     if (typeof value === 'string') return [value]
     return Object.entries(value ?? {}).flatMap(([key, each]) => (Array.isArray(value) || conditions.includes(key) ? targetsOf(each) : []))
   }
   const targets = targetsOf(imports[match.pattern])
+  const absolute = (path: string | undefined): string | undefined => path && resolve(dirname(config?.file ?? ''), path)
+  const outDir = absolute(config?.options.outDir)
+  const rootDir = absolute(config?.options.rootDir)
   // A target that is a package is left to Node.js, and so are all targets after it.
   const firstPackage = targets.findIndex((target) => !target.startsWith('./'))
   return targets.slice(0, firstPackage === -1 ? undefined : firstPackage).flatMap((target) => {
     const path = resolve(folder, match.substitute(target))
-    const { outDir, rootDir } = options
     if (!outDir || !path.startsWith(outDir + sep)) return [path]
     const compiled = path.slice(outDir.length).replace(/\.d\.([cm]?)ts$/, '.$1js')
     return [...(rootDir ? [rootDir] : [folder, join(folder, 'src')]).map((root) => join(root, compiled)), path]
@@ -100,6 +95,14 @@ function findFile(path: string): string | undefined {
 function findJsxFile(path: string): string | null {
   const file = isFile(path) ? undefined : findFile(path)
   return file?.endsWith('x') ? file : null
+}
+
+function isFile(path: string): boolean {
+  try {
+    return statSync(path, { throwIfNoEntry: false })?.isFile() === true
+  } catch {
+    return false
+  }
 }
 
 function readPackageJson(folder: string): { types?: unknown; main?: unknown; imports?: Readonly<Record<string, unknown>> } {

@@ -14,7 +14,7 @@ import { dirname, resolve, sep } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { createJiti } from 'jiti'
 import { jsxPragmas } from '../../../process/loader/jsx.ts'
-import { matchPaths, resolveAlias, sourceExtensions } from '../../../process/loader/path-aliases.ts'
+import { aliasPatternOf, resolveAlias, sourceExtensions } from '../../../process/loader/path-aliases.ts'
 import { type Tsconfig, Tsconfigs } from '../../../process/loader/tsconfig.ts'
 import { entryFiles } from '../../../process/package-info.ts'
 
@@ -87,11 +87,11 @@ export class SourceFiles {
       fingerprint,
       dependencies: [
         ...found.flatMap((each) => each.file ?? []),
-        ...(file.endsWith('.json') ? [] : (config?.chain ?? [])),
+        ...(file.endsWith('.json') || config === null ? [] : [config.file]),
         ...sql.flatMap((name) => [resolve(dirname(file), name), resolve(name)]),
       ].filter((each) => !each.includes(`${sep}node_modules${sep}`)),
       hasUnresolvedImports: found.some(
-        (each) => each.file === null && (/^[.#]/.test(each.name) || matchPaths(each.name, config?.options ?? {}) !== null),
+        (each) => each.file === null && (/^[.#]/.test(each.name) || aliasPatternOf(each.name, config) !== undefined),
       ),
     }
   }
