@@ -71,8 +71,8 @@ describe('the first app of the README', () => {
     },
   )
 
-  test('can use the Fastify plugin with Fastify 5.0.0', async () => {
-    await installed.shell('npm install fastify@5.0.0')
+  test('can use the Fastify plugin with Fastify 5.10.0', async () => {
+    await installed.shell('npm install fastify@5.10.0')
     symlinkSync(path.join(root, 'node_modules/@types'), path.join(installed.folder, 'node_modules/@types'))
     const page = programsOf(readFileSync(path.join(root, 'docs/integrate/fastify.md'), 'utf8'))
     for (const { file, text } of page) installed.write(file, text)

@@ -17,8 +17,7 @@ interface Login {
   readonly ssl?: unknown
   readonly socketPath?: string
   readonly serverPublicKey?: unknown
-  /** Older versions of `mysql2` lack this option, and always request the server's public key. */
-  readonly allowPublicKeyRetrieval?: boolean
+  readonly allowPublicKeyRetrieval: boolean
 }
 
 /** The callback-based `mysql2` connection that underlies the promise-based connection. */
@@ -42,9 +41,7 @@ export const coreOf = (client: Connection): CoreConnection => (client as unknown
 
 /** Returns true if the client would refuse to log in when the server requests the full password, as MySQL does after a restart. */
 export function withholdsPassword({ config }: CoreConnection): boolean {
-  return (
-    config.allowPublicKeyRetrieval === false && Boolean(config.password) && !(config.ssl || config.socketPath || config.serverPublicKey)
-  )
+  return !config.allowPublicKeyRetrieval && Boolean(config.password) && !(config.ssl || config.socketPath || config.serverPublicKey)
 }
 
 /**

@@ -268,8 +268,7 @@ export class MysqlSessions implements ConnectionHost {
     if (known !== undefined) return known
     // Without an error listener, a connection that fails while it is idle would crash the process.
     connection.on('error', noListener)
-    // `mysql2` accepts these settings only per connection, not per statement. Override them, so that values are encoded and
-    // decoded in the same way regardless of the pool's options.
+    // Override these settings, so that values are encoded and decoded in the same way regardless of the pool's options.
     connection.config.jsonStrings = true
     connection.config.decimalNumbers = false
     connection.config.charsetNumber = utf8mb4

@@ -26,7 +26,7 @@ const dialect = {
 
 /**
  * After a restart, MySQL requests the full password. Without TLS, the client encrypts the password with a public key
- * from the server, and a man in the middle could substitute another key. Since version 3.26.1, `mysql2` therefore
+ * from the server, and a man in the middle could substitute another key. `mysql2` therefore
  * refuses this login unless this option is set. Headrace sets the option for loopback addresses, where there can be no
  * man in the middle.
  */

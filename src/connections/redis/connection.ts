@@ -23,7 +23,6 @@ import { backoffMs } from '../../std/async/backoff.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { firstLine, isReadOnly, redisRefusal } from './errors.ts'
-import { type Unpipelined, unpipelined } from './unpipelined-commands.ts'
 import { parseUrl } from './url.ts'
 import { tlsFailure } from '../tls.ts'
 
@@ -83,8 +82,6 @@ export class RedisConnection {
   readonly lifetime = new Lifetime(() => this.#closedError())
   readonly #owned: boolean
   readonly #connectTimeoutMs: number
-  readonly #evalsha: Unpipelined
-  readonly #eval: Unpipelined
   readonly #subscribers = new Set<RedisClient>()
   /** All calls have the same timeout, so they expire in order, and a single timer for the oldest call is enough. */
   readonly #pending = new InFlightMap<number, PendingCall>()
@@ -123,8 +120,6 @@ export class RedisConnection {
       this.client = client
       this.address = addressOf(client)
     }
-    this.#evalsha = unpipelined(this.client, 'evalsha')
-    this.#eval = unpipelined(this.client, 'eval')
     this.cluster = this.client.isCluster
     this.keyPrefix = this.client.options.keyPrefix ?? ''
     this.database = this.cluster ? 0 : Number((this.client as Redis).options.db ?? 0)
@@ -179,11 +174,12 @@ export class RedisConnection {
         this.#pending.delete(pending.id)
         resolve(value)
       }
-      this.#evalsha[as](script.sha, 1, key, ...args).then(onReply, (error: unknown) => {
+      const method = as === 'text' ? 'call' : 'callBuffer'
+      this.client[method]('evalsha', script.sha, 1, key, ...args).then(onReply, (error: unknown) => {
         // Do not resend a Redis script whose caller has stopped waiting. The caller may already have sent calls to undo the
         // script's effect, and the script would arrive after them.
         if (!errorMessage(error).startsWith('NOSCRIPT') || this.#pending.get(pending.id) === undefined) return this.#fail(pending, error)
-        this.#eval[as](script.text, 1, key, ...args).then(onReply, (reason: unknown) => this.#fail(pending, reason))
+        this.client[method]('eval', script.text, 1, key, ...args).then(onReply, (reason: unknown) => this.#fail(pending, reason))
       })
     })
   }

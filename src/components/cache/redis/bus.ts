@@ -39,7 +39,6 @@ import {
   redisScript as script,
 } from '../../../connections/redis/connection.ts'
 import { RedisSubscription } from '../../../connections/redis/subscription.ts'
-import { unpipelined } from '../../../connections/redis/unpipelined-commands.ts'
 
 export interface RedisCacheBusOptions extends RedisConnectionOptions {
   /** The prefix of every key and channel. It must be the same on all nodes. Default: 'headrace:bus:'. */
@@ -310,9 +309,7 @@ class RedisCacheBus implements CacheBus {
   /** Lets publishers stop waiting for this node. If this fails, they wait until its lease expires. */
   async #deregister(): Promise<void> {
     // This is no script, because an uncached script is resent, and could then remove this node after a later renewal.
-    await this.#connection
-      .call('leaving the cache bus', (client) => unpipelined(client, 'hdel').text(this.#key, `n${this.#client}`))
-      .catch(() => {})
+    await this.#connection.call('leaving the cache bus', (client) => client.hdel(this.#key, `n${this.#client}`)).catch(() => {})
   }
 
   #markDisconnected(reason: string): void {

@@ -16,12 +16,8 @@ export async function runForOrm(
   const { readOptions = {} } = orm
   const send = (core: CoreConnection, sql: string): Promise<Result[]> =>
     new Promise((resolve, reject) => {
-      // Older versions of `mysql2` accept these two options only per connection.
-      const { jsonStrings, decimalNumbers } = core.config
-      core.config.jsonStrings = readOptions['jsonStrings'] === true
-      core.config.decimalNumbers = readOptions['decimalNumbers'] === true
-      core.query({ ...readOptions, sql }, (error, result, fields) => {
-        Object.assign(core.config, { jsonStrings, decimalNumbers })
+      // Headrace's connections have `jsonStrings` set, which is not the default that an ORM expects.
+      core.query({ ...readOptions, jsonStrings: readOptions['jsonStrings'] === true, sql }, (error, result, fields) => {
         if (error) {
           orm.receiveError(error)
           return reject(error)
