@@ -3,7 +3,7 @@
  * ended. In an *open loop*, calls start at a fixed rate, however slowly they end.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { build } from 'hdr-histogram-js'
+import { createHistogram } from 'node:perf_hooks'
 import { createClient } from 'headrace/client'
 import type { Context } from '../harness.ts'
 import type { Target } from '../servers/processes.ts'
@@ -15,10 +15,10 @@ const waitUsMax = 600_000_000
 
 /** Creates a histogram for waits of up to ten minutes, with a resolution of one microsecond. */
 export function recordWaits() {
-  const histogram = build({ lowestDiscernibleValue: 1, highestTrackableValue: waitUsMax, numberOfSignificantValueDigits: 3 })
-  const at = (percentile: number): number => histogram.getValueAtPercentile(percentile) / 1_000
+  const histogram = createHistogram({ highest: waitUsMax })
+  const at = (percentile: number): number => histogram.percentile(percentile) / 1_000
   return {
-    record: (ms: number): void => histogram.recordValue(Math.min(waitUsMax, Math.max(1, Math.round(ms * 1_000)))),
+    record: (ms: number): void => histogram.record(Math.min(waitUsMax, Math.max(1, Math.round(ms * 1_000)))),
     read: (): Waits => ({ p50Ms: at(50), p99Ms: at(99), maxMs: at(100) }),
   }
 }

@@ -1,5 +1,5 @@
 /** Counts the responses of a load test and records their latency. */
-import { build, type Histogram } from 'hdr-histogram-js'
+import { createHistogram } from 'node:perf_hooks'
 import type { JobResponse, CompletedJob, ResponseKind } from './response.ts'
 import type { LoadResult } from './load-generator.ts'
 import type { ResponseDifference, RepeatCounts } from './idempotency-check.ts'
@@ -61,13 +61,7 @@ const latencyMaxUs = 3_600_000_000
 const barEndsMs = [0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 30_000, 3_600_000]
 
 export class ResponseStatistics {
-  readonly #histogram: Histogram = build({
-    bitBucketSize: 32,
-    lowestDiscernibleValue: 1,
-    highestTrackableValue: latencyMaxUs,
-    numberOfSignificantValueDigits: 3,
-    useWebAssembly: false,
-  })
+  readonly #histogram = createHistogram({ highest: latencyMaxUs })
   readonly #bars = new Array<number>(barEndsMs.length).fill(0)
   readonly #codes: Record<ResponseKind, Map<string, number>> = {
     committed: new Map(),
@@ -99,7 +93,7 @@ export class ResponseStatistics {
 
   /** Returns a percentile of the latencies recorded so far, in milliseconds. */
   percentile(percent: number): number {
-    return this.#histogram.totalCount === 0 ? Number.NaN : this.#histogram.getValueAtPercentile(percent) / 1000
+    return this.#histogram.count === 0 ? Number.NaN : this.#histogram.percentile(percent) / 1000
   }
 
   /** Ignores repeats, which `IdempotencyCheck` handles. Their outcomes are already stored, so the latency would look too good. */
@@ -110,7 +104,7 @@ export class ResponseStatistics {
     // A request without a response has no latency. It is counted only as a transport error.
     if (response.kind === 'transport') return
     const ms = completedAt - job.dueAt
-    this.#histogram.recordValue(Math.min(latencyMaxUs, Math.max(1, Math.round(ms * 1000))))
+    this.#histogram.record(Math.min(latencyMaxUs, Math.max(1, Math.round(ms * 1000))))
     const bar = barEndsMs.findIndex((barEndMs) => ms <= barEndMs)
     this.#bars[bar === -1 ? barEndsMs.length - 1 : bar]! += 1
   }
@@ -139,7 +133,6 @@ export class ResponseStatistics {
     const bars = this.#bars.map((count, index) => ({ upToMs: barEndsMs[index] as number, count }))
     const first = bars.findIndex((bar) => bar.count > 0)
     const last = bars.findLastIndex((bar) => bar.count > 0)
-    const empty = this.#histogram.totalCount === 0
     return {
       commands: result.commands,
       elapsedMs: result.elapsedMs,
@@ -162,7 +155,7 @@ export class ResponseStatistics {
         p999: this.percentile(99.9),
         // The histogram rounds percentiles up, so the exact maximum could be lower than they are.
         max: this.percentile(100),
-        mean: empty ? Number.NaN : this.#histogram.mean / 1000,
+        mean: this.#histogram.mean / 1000,
       },
       histogram: first === -1 ? [] : bars.slice(first, last + 1),
     }
