@@ -1,9 +1,8 @@
 import * as fc from 'fast-check'
-import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { repeatCount } from '../../../test/support/tiers.ts'
+import { describe, expect, test } from 'vitest'
 import { HeadraceError } from '../errors/errors.ts'
-import { jsonDepth, jsonText } from './json-checks.ts'
-import { bodyText, parseBody, isTooDeep } from './json-body.ts'
+import { jsonDepth } from './json-checks.ts'
+import { parseBody, isTooDeep } from './json-body.ts'
 
 function codeOf(body: string | Buffer, depthMax = 32): string {
   try {
@@ -21,51 +20,6 @@ test('parseBody returns the same value as JSON.parse for any JSON without forbid
       expect(parseBody(Buffer.from(text), 1_000)).toEqual(JSON.parse(text))
     }),
   )
-})
-
-describe('bodyText', () => {
-  const endOf = (text: () => string): unknown => {
-    try {
-      return { text: text() }
-    } catch (error) {
-      return HeadraceError.is(error) ? error.message : error
-    }
-  }
-
-  test('returns the same text or error from the fast path for flat JSON as from a full parse', async () => {
-    const name = fc.constantFrom('a', 'b_1', '7', '', '__proto__', 'constructor', 'prototype')
-    const numbers = ['0', '-0', '-12', '01', '1.50', '1e999', '9007199254740993', '9'.repeat(400)]
-    const value = fc.constantFrom(...numbers, 'true', 'null', '""', '"a ,]}"', '"\\""', '"\\"', '"é"', '"\t"', '[]', '{"prototype":1}')
-    const body = fc.array(fc.tuple(name, value), { maxLength: 2 }).map((all) => `{${all.map(([key, text]) => `"${key}":${text}`)}}`)
-    const noise = fc.oneof(
-      fc.constantFrom(...'"\\,:{} \n').map((text) => Buffer.from(text)),
-      fc.uint8Array({ maxLength: 1 }),
-    )
-    const damaged = fc.tuple(body, fc.nat(), fc.nat(1), noise).map(([text, place, cut, bytes]) => {
-      const whole = Buffer.from(text)
-      const at = place % (whole.length + 1)
-      return Buffer.concat([whole.subarray(0, at), bytes, whole.subarray(at + cut)])
-    })
-    await fc.assert(
-      fc.property(
-        fc.oneof(
-          body.map((text) => Buffer.from(text)),
-          damaged,
-        ),
-        (bytes) => {
-          expect(endOf(() => bodyText(bytes, 32))).toEqual(endOf(() => jsonText(parseBody(bytes, 32))))
-        },
-      ),
-      { numRuns: repeatCount({ some: 1_000, all: 5_000 }) },
-    )
-  })
-
-  test('does not call JSON.parse for a flat JSON object', () => {
-    const parse = vi.spyOn(JSON, 'parse')
-    onTestFinished(() => parse.mockRestore())
-    const order = '{"sku":"hot","quantity":12,"gift":false,"note":null}'
-    expect([bodyText(Buffer.from(order), 32), parse.mock.calls.length]).toEqual([order, 0])
-  })
 })
 
 describe('the depth check', () => {

@@ -59,25 +59,9 @@ function hasForbiddenKey(value: unknown): boolean {
   return false
 }
 
-/** Bounds the cost of `flatName`, which searches the rest of the text for a duplicate of each name. */
-const flatBytesMax = 512
-const flatName = /"([A-Za-z]\w*)":(?!.*"\1":)/.source
-const flatValue = /"[ !#-[\]-~]*"|0|-?[1-9]\d{0,14}|true|false|null/.source
-/**
- * Matches a JSON object whose values are ASCII strings, integers, booleans or nulls, and which has no whitespace,
- * escapes or duplicate names. Such a text passes every check, and `jsonText` would serialize it unchanged.
- */
-const flatObject = new RegExp(`^\\{(?:${flatName}(?:${flatValue})(?:,(?=")|(?=\\}$)))+\\}$`)
-
-/**
- * Returns the JSON text of a request body, in the form that `jsonText` produces. Throws the same errors as `parseBody`.
- *
- * A flat object is only matched against a pattern here, and is parsed just once, by the owner process. Parsing and
- * serializing it here would take a tenth of the time that an edge process spends on an order command.
- */
+/** Returns the JSON text of a request body, in the form that `jsonText` produces. Throws the same errors as `parseBody`. */
 export function bodyText(bytes: Buffer, depthMax: number): string {
-  const text = bytes.length <= flatBytesMax ? bytes.toString('latin1') : ''
-  return flatObject.test(text) ? text : jsonText(parseBody(bytes, depthMax))
+  return jsonText(parseBody(bytes, depthMax))
 }
 
 /** Parses a body, or one line of a body. Throws 'body-not-json', 'body-too-deep' or 'body-forbidden-key'. */
