@@ -1,6 +1,6 @@
 /**
  * Hides internal queries from clients. A request reaches such a query only if it has the mark `isFromApp`, which only
- * `app.query`, `app.watch` and `perform` set. So a route cannot forget the check, and neither can a node of an earlier release.
+ * `app.query`, `app.watch` and `perform` set. So a route cannot forget the check.
  */
 import { HeadraceError } from '../std/errors/errors.ts'
 import { nearestWord } from '../std/text/nearest-word.ts'

@@ -1,23 +1,19 @@
-/**
- * Tests that the client can send every input that `app.query` accepts. This holds fully for a node of the current
- * version, and as far as possible for a node of an earlier release.
- */
+/** Tests that the client can send every input that `app.query` accepts. */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { serve } from '../edge/server/serve.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { defineApp, query } from '../entries/index.ts'
-import { createClient, type Fetch } from './index.ts'
+import { createClient } from './index.ts'
 import { parametersOf } from './query-parameters.ts'
 
-async function open(fetch?: Fetch) {
+async function open() {
   let loads = 0
   const echo = <Schema extends z.ZodType>(name: string, input: Schema) => query(name, { input, load: (value) => value })
   const queries = [
     echo('any', z.unknown()),
     echo('typed', z.object({ page: z.number().optional(), ids: z.array(z.string()).min(1).optional() })),
-    echo('strict', z.strictObject({ page: z.coerce.number() })),
     echo('text', z.object({ page: z.string().transform(Number), after: z.string().optional() })),
     echo('split', z.object({ ids: z.preprocess((text) => (text as string).split(','), z.array(z.string())) })),
     query('cached', {
@@ -30,7 +26,7 @@ async function open(fetch?: Fetch) {
   const app = defineApp({ name: 'echo', commands: [], queries, dataDir: temporaryFolder() })
   const server = await serve(app, { port: 0, logLevel: 'silent' })
   afterTest(() => server.close())
-  return { app, url: server.url, any: queries[0] as ReturnType<typeof echo>, remote: createClient({ urls: server.url, fetch }).query }
+  return { app, url: server.url, any: queries[0] as ReturnType<typeof echo>, remote: createClient({ urls: server.url }).query }
 }
 
 test('a query receives the same input as through app.query, and equal inputs share a cached result', async () => {
@@ -51,13 +47,6 @@ test('a schema that expects strings receives strings, and other validation error
   expect(await remote.any({ id: 2n ** 64n })).toEqual({ id: '18446744073709551616' })
   await expect(remote.typed({ page: true })).rejects.toThrow('received boolean')
   await expect(remote.typed({ ids: [] })).rejects.toMatchObject({ code: 'input-invalid' })
-})
-
-test('a node of an earlier release, which treats $json as an ordinary parameter, responds as before', async () => {
-  const { remote } = await open((url, init) => fetch(url.replaceAll('$', '_'), init))
-  expect(await remote.strict({ page: 2 })).toEqual({ page: 2 })
-  expect(await remote.text({ page: 2, after: null })).toEqual({ page: 2 })
-  await expect(remote.typed({ page: 2 })).rejects.toMatchObject({ code: 'input-invalid' })
 })
 
 test('the error for an input that is too long for a URL states the size of the input', async () => {

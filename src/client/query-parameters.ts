@@ -2,8 +2,7 @@
  * Encodes the input of a query as URL parameters. `edge/routes/query-input.ts` decodes them.
  *
  * Each field becomes a parameter, and a list becomes one parameter per element. Parameters are strings, so two extra
- * parameters, `$json` and `$list`, name the fields that have other types. Nodes of earlier releases know neither of the
- * two, but still receive the ordinary parameters that they expect.
+ * parameters, `$json` and `$list`, name the fields that have other types.
  *
  * Data that cannot be encoded as ordinary parameters is sent as JSON in `$input`. This applies to an input that is not
  * an object, and to fields with unusual names.

@@ -84,8 +84,7 @@ export async function sendQuery(retryLoop: RetryLoop, call: Call, { exact, asTex
     result === 'refused' && schemaErrorCodes.has(problemOf(reply)?.code)
   checkUrlLength(call.name, exact)
   let sent = await send(exact, call)
-  // After a schema error, retry with every value as a string. The schema may expect strings. Or a node of an earlier
-  // release may have taken `$json` for an input field, which a strict schema refuses.
+  // After a schema error, retry with every value as a string, because the schema may expect strings.
   if (asText !== null && isSchemaError(sent) && performance.now() < endAt) {
     const second = await send(asText, { ...call, timeoutMs: endAt - performance.now() })
     if (!isSchemaError(second)) sent = second

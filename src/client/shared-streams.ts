@@ -56,26 +56,14 @@ export class SharedStreams {
     this.fetch = fetch
   }
 
-  /**
-   * Like `readStream`, but requests a ticket, and then reads from a shared stream. A node of an earlier release sends
-   * results in place of the ticket. `newest` is the result that the watch already has.
-   */
+  /** Like `readStream`, but requests a ticket, and then reads from a shared stream. `newest` is the result that the watch already has. */
   async read(url: string, path: string, call: Call, newest: WatchResult | null, onResult: Member['onResult']): Promise<StreamEnd> {
     const target = encodeURIComponent(path.slice('/queries/'.length))
     if (target.length + entryBytes > listBytesMax) return readStream(this.fetch, url, path, call, onResult)
     let ticket = undefined as StreamEvent | undefined
-    let isAwaited = true
-    const stopAwaiting = (): void => {
-      if (isAwaited) this.awaitedTickets -= 1
-      isAwaited = false
-    }
     this.awaitedTickets += 1
-    const onOwnResult = (result: WatchResult): void => {
-      stopAwaiting()
-      onResult(result)
-    }
-    const end = await readStream(this.fetch, url, path, call, onOwnResult, (event) => (ticket = event))
-    stopAwaiting()
+    const end = await readStream(this.fetch, url, path, call, onResult, (event) => (ticket = event))
+    this.awaitedTickets -= 1
     if (ticket === undefined || call.signal?.aborted === true) return end
     const headers = Object.entries(call.headers).filter(([name]) => !tracingHeader.test(name))
     // A page's cookies keep changing, so only the caller counts there.

@@ -99,10 +99,7 @@ export async function readEvents(
     const headers = mergeHeaders(call.headers, { accept: `text/event-stream${acceptParameters}` })
     const response = await connection.race(fetch(url + path, { method: 'GET', headers, body: null, signal: connection.signal }))
     if (isOfType(response, 'application/json'))
-      return failed(
-        'answer-unreadable',
-        'The response is JSON, not an event stream. Upgrade the node, and let proxies forward the Accept header.',
-      )
+      return failed('answer-unreadable', 'The response is JSON, not an event stream. Let proxies forward the Accept header.')
     if (!isOfType(response, 'text/event-stream')) return await connection.race(readReply(Promise.resolve(response), url, path))
     reader = typeof TextDecoder === 'function' ? readerOf(response.body) : null
     if (reader === null) return failed('option-invalid', 'watch needs TextDecoder, and a fetch that streams the body of a response.')

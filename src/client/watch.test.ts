@@ -150,7 +150,7 @@ describe('a watch reconnects', () => {
     ['redirects', plain(302, '', { location: '/login' })],
     ['no-route', plain(404, '{"type":"about:blank","code":"no-route"}')],
     ['option-invalid', plain(500, '{"code":"option-invalid"}')],
-    ['Upgrade the node', plain(200, '7', { 'content-type': 'application/json; charset=utf-8' })],
+    ['forward the Accept header', plain(200, '7', { 'content-type': 'application/json; charset=utf-8' })],
     ['cannot be read', stream('data: {\n\n')],
     ['The stream has ended', (body) => stream('data: 7')(body).finally(() => body.end())],
   ])('after the error "%s"', async (message, respond) => {
@@ -364,7 +364,6 @@ describe('watches with tickets', () => {
   })
 
   test.each<[string, Respond, number]>([
-    ['an earlier release', plain(404, problem('query-unknown')), 1],
     ['a proxy that forbids the URL', plain(403), 1],
     ['a proxy without CORS headers for the URL', refused, 2],
   ])('use streams of their own with %s', async (_what, shared, attempts) => {

@@ -14,8 +14,8 @@ test.skipIf(missing !== null)(
     await Promise.all(Array.from({ length: 800 }, () => owner.app.submit(owner.add, { id: 'a' })))
 
     expect((await standby.app.link.describe()).room).toMatch(/give it [^(]+ of memory \([^)]+\), or/)
-    expect(await standby.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-outcomes' }))
-    const limits = (await owner.app.link.operations.vitals?.())?.owner?.limits
+    expect(await standby.app.link.operations.troubles()).toContainEqual(expect.objectContaining({ check: 'room-outcomes' }))
+    const limits = (await owner.app.link.operations.vitals())?.owner?.limits
     expect(limits).toContainEqual({ limit: 'outcomesMax', share: 0.8, reachedInMs: null, isNear: true })
     expect(limits?.map(({ limit }) => limit)).not.toContain('disk')
   },

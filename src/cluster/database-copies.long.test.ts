@@ -4,7 +4,6 @@ import { promisify } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { skipSuffix } from '../../test/crash/disk.ts'
 import { codeOf } from '../../test/support/apps.ts'
-import { subscribed } from '../home/postgres/cluster-statements.ts'
 import { programPath } from '../tools/dev-servers/binaries.ts'
 import { type Server, serverMissing, startPgbouncer, startPostgres } from '../../test/support/dev-servers/servers.ts'
 import { connectClient, countingApp, migrateDatabase, nodes, startApp } from '../../test/support/cluster/harness.ts'
@@ -79,22 +78,5 @@ describe.skipIf(missing !== null)(`a copy of home${skipSuffix(missing)}`, () => 
     await app.stop()
     await result
     expect(await counted('source')).toEqual([{ id: 'before' }])
-    expect([await rows('source', subscribed().text), await rows('follower', subscribed().text)].map(({ length }) => length)).toEqual([0, 1])
-    await follower.query(`create schema beside; create table beside.headrace_node as select 'other' as name`)
-    expect(await rows('follower', subscribed().text.replace(' headrace.', ' beside.'))).toEqual([])
-  })
-
-  it('is not suspected, and the node starts normally, if the role may not read the subscription catalogs', async () => {
-    for (const text of ['create role plain login', 'create database closed owner plain']) await rows('postgres', text)
-    const url = Object.assign(new URL(at('closed')), { username: 'plain' }).href
-    await migrateDatabase(url)
-    await rows('closed', 'revoke all on pg_subscription, pg_subscription_rel from public')
-    const about = JSON.stringify({ host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0 })
-    await rows(
-      'closed',
-      `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ('old', 'old', 1, 1, now(), true, '${about}')`,
-    )
-    const { app, add } = await startApp(countingApp(url))
-    expect(await app.submit(add, { id: 'one' })).toMatchObject({ status: 'committed' })
   })
 })

@@ -1,5 +1,6 @@
 /** Table-driven tests for the failover rules. Each rule is evaluated on node 'b'. Unless a case says otherwise, node 'a' is the owner. */
 import { describe, expect, it } from 'vitest'
+import { nodeInfo } from '../../test/support/cluster/node-info.ts'
 import type { NodeRow, Ownership } from '../home/cluster-contract.ts'
 import { FailureDetector } from './failure-detector.ts'
 import { hasNewerCommands, isOwnerLate, shouldTakeOver, type ElectionState, successorOf } from './election.ts'
@@ -37,7 +38,7 @@ function situationOf({
   const nodes = Object.entries({ a, b, c }).flatMap(([name, state], index) => {
     if (state === null) return []
     const { joined = index, draining = false, fit = true, commands = [], servers = [], silentMs = 0 } = state
-    const about = { host: '127.0.0.1', port: 1, url: null, version: '0', commands, servers, seen: 0, fit }
+    const about = { ...nodeInfo, commands, servers, fit }
     return [{ name, joined, beat: 0, draining, about, silentMs }]
   })
   let now = 0

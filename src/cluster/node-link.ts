@@ -64,7 +64,7 @@ const ownerLostCodes: ReadonlySet<string> = new Set(['owner-changed', 'stopping'
 
 export class NodeLink implements Link, CommandHolder {
   readonly identity: IdentityRule | null
-  readonly operations: Required<Operations>
+  readonly operations: Operations
   readonly #dependencies: OwnershipDependencies
   readonly #ownership: OwnershipController
   readonly #pending = new PendingCommands()
@@ -289,8 +289,7 @@ export class NodeLink implements Link, CommandHolder {
     const { clusterState, failureDetector } = this.#ownership.heartbeats
     if (this.#pending.size > 0) return true
     return clusterState.nodes.some(
-      ({ name, about }) =>
-        name !== this.#dependencies.name && (about.sends === true || failureDetector.silentMs(name) > partitionedAfterMs),
+      ({ name, about }) => name !== this.#dependencies.name && (about.sends || failureDetector.silentMs(name) > partitionedAfterMs),
     )
   }
 
@@ -310,7 +309,7 @@ export class NodeLink implements Link, CommandHolder {
   }
 
   /** If the owner changes during the call, repeats the call on the next owner. */
-  async #callOwner<Result>(call: (owner: Required<Link>) => Promise<Result>, signal?: AbortSignal): Promise<Result> {
+  async #callOwner<Result>(call: (owner: Link) => Promise<Result>, signal?: AbortSignal): Promise<Result> {
     for (;;) {
       while (this.#ownership.role === 'changing')
         await withAbort(this.#ownership.waitForTransition(), signal, () => {
@@ -356,7 +355,7 @@ export class NodeLink implements Link, CommandHolder {
     this.#ownership.flush()
   }
 
-  #operations(): Required<Operations> {
+  #operations(): Operations {
     const { home, services } = this.#dependencies
     const healthMetrics = new NodeHealthMetrics(this.#dependencies.name, home, this.#ownership)
     const { metrics, openapi, databases, partitions, routes } = { ...noServices, ...services }

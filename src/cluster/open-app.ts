@@ -2,11 +2,9 @@
  * Opens an app in this process. If home is a local file, the process is the only owner. If home is on a database
  * server, the process joins the nodes that share that home.
  */
-import type { Definition } from '../app/definition.ts'
-import { limitTable } from '../app/options.ts'
 import type { OpenHome } from '../home/contract.ts'
 import type { LastBatchStore, NodeIdentity } from '../home/cluster-contract.ts'
-import { findHome, firstOutcomesMax, openHome, shareHome } from '../home/open.ts'
+import { findHome, openHome, shareHome } from '../home/open.ts'
 import { createIndexAdvisor } from '../operate/costs/index-advice.ts'
 import { openReaders } from '../home/open-query-readers.ts'
 import { componentOperations } from '../operate/attention/component-attention.ts'
@@ -68,43 +66,19 @@ export interface RunningApp extends Link {
   flush?(): void
 }
 
-/**
- * A lower `outcomesMax` that is unchanged since home imported the data of 0.1.0 is replaced by the current default.
- * This value was the default of an earlier release, so a home may have recorded it although its app never set the
- * option.
- */
-const alwaysHonoredOutcomesMin = 50_000_000
-
 /** Throws home's error if home cannot be opened. */
 export async function openApp(options: OpenAppOptions): Promise<RunningApp> {
   const { definition } = options
-  const { outcomesMax } = definition.options
   if (options.previousOwner === null) await checkSchedules(definition)
-  const baseHomeOptions = homeOptions(options)
-  const home = await findHome(baseHomeOptions, {
+  const home = await findHome(homeOptions(options), {
     named: definition.namesHome ?? true,
     commands: [...definition.commands.keys()],
-    outcomesMax,
+    outcomesMax: definition.options.outcomesMax,
   })
-  const isLegacyLimit = outcomesMax < alwaysHonoredOutcomesMin && firstOutcomesMax({ ...baseHomeOptions, home }) === outcomesMax
-  const app = await openOnHome({
-    ...options,
-    definition: { ...definition, home, options: isLegacyLimit ? withDefaultOutcomesMax(definition) : definition.options },
-  })
+  const app = await openOnHome({ ...options, definition: { ...definition, home } })
   const { room: capacityNotice } = await app.describe()
   if (capacityNotice !== undefined && options.previousOwner === null) notify(definition.name, 'info', capacityNotice, { check: 'room' })
   return app
-}
-
-/**
- * In the first release, reaching `outcomesMax` deleted the oldest outcomes, whereas this release refuses new commands.
- * An app that still has its value from the first release must not stop accepting commands because of it.
- */
-function withDefaultOutcomesMax({ name: app, options }: Definition): Definition['options'] {
-  const outcomesMax = limitTable.outcomesMax.default
-  const message = `outcomesMax is ${options.outcomesMax}, a value from the release that deleted the oldest ids at this limit. Ids are no longer deleted early, so ${outcomesMax} applies instead. Remove the option, or set a different value. At that value, new commands are refused.`
-  notify(app, 'warn', message)
-  return { ...options, outcomesMax }
 }
 
 /** Opens an app whose home is already chosen. If `checksTables` is true, a mismatch of a declared table fails the start. */

@@ -12,6 +12,7 @@ import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { newNodeIdentity } from './node-identity.ts'
 import { createDatabase, startApp } from '../../test/support/cluster/harness.ts'
 import { openApp, type RunningApp } from './open-app.ts'
+import { version } from '../process/package-info.ts'
 
 const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`a node that holds back commands${skipSuffix(missing)}`, () => {
@@ -46,7 +47,7 @@ describe.skipIf(missing !== null)(`a node that holds back commands${skipSuffix(m
       leaveQueue: false,
       previousOwner: null,
       nodeIdentity: newNodeIdentity(),
-      version: '0',
+      version,
       services: {},
       identify: async () => ({ tenant: 'default', caller: '' }),
       openLoader: async () => ({}) as QueryLoader,

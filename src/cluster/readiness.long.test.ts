@@ -156,7 +156,7 @@ it.skipIf(noDisk !== null)(
 const diskFullTrigger = `create function no_room() returns trigger language plpgsql as
       $$begin raise exception 'No space left on device' using errcode = '53100'; end$$`
 
-const problemsOf = async ({ app }: { readonly app: App }) => (await app.link.operations.vitals?.())?.troubles
+const problemsOf = async ({ app }: { readonly app: App }) => (await app.link.operations.vitals())?.troubles
 
 describe.skipIf(missing !== null)('a node with a database in addition to home', () => {
   it('does not write to that database while idle, and stays ready for other commands while it is unavailable', async () => {
@@ -188,7 +188,7 @@ describe.skipIf(missing !== null)('a node with a database in addition to home', 
     proxy.hold()
     await expect.poll(() => problemsOf(node)).toEqual(['away'])
     expect(await reasonOf(node)).toBe('ready')
-    expect(await node.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'database', level: 'error' }))
+    expect(await node.app.link.operations.troubles()).toContainEqual(expect.objectContaining({ check: 'database', level: 'error' }))
     expect(await node.app.submit(near, {})).toMatchObject({ status: 'committed' })
     proxy.heal()
     await expect.poll(() => problemsOf(node)).toEqual([])

@@ -58,12 +58,12 @@ export class RemoteNameLookup {
 
   /** Returns null if no node defines the query. Throws 'not-ready' if only a standby defines it. */
   async forwardQuery<Result>(query: string, queryOwner: () => Promise<Result>): Promise<Result | null> {
-    const definesQuery = ({ about }: NodeRow): boolean => about.queries?.includes(query) === true
+    const definesQuery = ({ about }: NodeRow): boolean => about.queries.includes(query)
     if (!this.#otherNodes.some(definesQuery)) await this.#refreshFor(query)
     const { clusterState } = this.#dependencies.heartbeats()
     const owner = this.#otherNodes.find(({ name }) => name === clusterState.ownership?.node)
     try {
-      if (owner !== undefined && (definesQuery(owner) || owner.about.queries === undefined)) return await queryOwner()
+      if (owner !== undefined && definesQuery(owner)) return await queryOwner()
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'query-unknown') throw error
     }

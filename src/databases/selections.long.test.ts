@@ -92,7 +92,7 @@ for (const engine of ['postgres', 'mariadb'] as const)
     for (const sql of ['begin', 'update bid set amount = 99 where id = 1']) await runExternal(sql)
     const blocked = lowest(1)
     expect(await lowest(3)).toMatchObject([[{ id: 3 }]])
-    const heldRow = async () => (await app.link.operations.troubles?.())?.find(({ check }) => check === 'held-row')?.found
+    const heldRow = async () => (await app.link.operations.troubles())?.find(({ check }) => check === 'held-row')?.found
     await expect.poll(heldRow, { timeout: 20_000 }).toContain("a row of 'bid'")
     await runExternal('commit')
     expect(await blocked).toMatchObject([[{ id: 2 }]])

@@ -63,7 +63,7 @@ async function existingServerHome(options: HomeOptions): Promise<string | null> 
 }
 
 async function isOurs({ identity, isUsed, databases, claims }: HomeSummary, options: HomeOptions): Promise<boolean> {
-  // If the file lists no other databases, only a claim shows which app it belongs to. A home of version 0.2.0 has none.
+  // If the file lists no other databases, only a claim shows which app it belongs to. A stored home may have none.
   const isClaimed =
     claims.includes(claimGidOf(options.app)) || (databases.length === 0 && (claims.length === 0 || options.databases.length === 0))
   if (isClaimed && homeServerOf(options) === undefined) return true

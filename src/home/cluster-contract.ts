@@ -29,13 +29,14 @@ export interface NodeInfo {
   /** The URL of the node's separate port for /readyz and /admin, as reported in the node's status. */
   readonly operationsUrl?: string | null
   readonly ownServer?: true
+  /** The version of Headrace. Every version must publish this field, by which the others recognize it. */
   readonly version: string
   /** The names of the commands that the node's app defines, and that callers can send. */
   readonly commands: readonly string[]
   /** The names of the app's internal commands. Omitted if there are none. */
   readonly internal?: readonly string[]
-  /** The names of the queries that the node's app defines. Nodes of version 0.2.0 omit this field. */
-  readonly queries?: readonly string[]
+  /** The names of the queries that the node's app defines. */
+  readonly queries: readonly string[]
   /** The names of the app's databases other than home. Omitted if there are none. */
   readonly servers?: readonly string[]
   /** The names of the databases other than home that this node, as the owner, cannot write to. Omitted if there are none. */
@@ -44,17 +45,16 @@ export interface NodeInfo {
   readonly seen: number
   /** True if the node, as far as it knows, is able to act as the owner. */
   readonly fit: boolean
-  /** True if the node has commands that the owner may not have received yet. Nodes of earlier versions omit this field. */
-  readonly sends?: boolean
-  /** The problem that makes all writes fail while this node owns home, if any. Nodes of earlier versions omit this field. */
+  /** True if the node has commands that the owner may not have received yet. */
+  readonly sends: boolean
+  /** The problem that makes all writes fail while this node owns home, if any. */
   readonly trouble?: string | undefined
   /**
    * A random value that the node's process generates. Other nodes echo it to prove that they use the same database.
-   * `repeats` echoes the challenges that this node has read from other nodes (see `cluster/peer-challenge.ts`). Nodes
-   * of version 0.2.0 omit both fields.
+   * `repeats` echoes the challenges that this node has read from other nodes (see `cluster/peer-challenge.ts`).
    */
-  readonly challenge?: string
-  readonly repeats?: readonly string[]
+  readonly challenge: string
+  readonly repeats: readonly string[]
   /** Present in the root of an app with partitions. */
   readonly partitions?: Announcement
   /** Present if the node has no partitions, and goes on with partitions when its home is sealed. */
@@ -98,8 +98,6 @@ export interface ClusterState {
   /** The secret from which the TLS keys for the links between nodes are derived. */
   readonly secret: string
   readonly nodes: readonly NodeRow[]
-  /** True if logical replication may have copied the node rows from elsewhere. Only set while a node has no `challenge`. */
-  readonly isSubscriber?: boolean
   /** Present while `headrace partitions set` asks the owner to start no batch (`resize/hold.ts`). */
   readonly isHeld?: true
   /** Set if home lacks batches that this node committed as the owner, after a failover to a lagging standby server. */
@@ -158,9 +156,12 @@ export interface SharedHome {
   readonly timeoutCount: number
   /** The names of the app's databases other than home. */
   readonly servers: readonly string[]
-  /** Throws 'node-name-taken' if a live node already has the same name. */
+  /** Throws 'node-name-taken' if a live node has the same name, and 'node-version-differs' if a live node has another version. */
   join(info: NodeInfo): Promise<void>
-  /** Writes this node's heartbeat and returns the state of the cluster. Joins again if other nodes have removed this node as dead. */
+  /**
+   * Writes this node's heartbeat and returns the state of the cluster, without the nodes of other versions. Joins again if
+   * other nodes have removed this node as dead. Throws 'node-version-differs' while a node of another version owns home.
+   */
   heartbeat(info: NodeInfo): Promise<ClusterState>
   /**
    * Makes this node the owner of home, provided that home still matches `observed`. No other node may have become the

@@ -106,7 +106,7 @@ export interface DeadLetter extends Omit<Entry, 'suspect'> {
 export interface DeadLetterPage {
   readonly after: number
   readonly limit: number
-  /** The dead letter that reaches this stored size is the last one on the page. Owners of earlier releases ignore it. */
+  /** The dead letter that reaches this stored size is the last one on the page. */
   readonly bytesMax?: number
 }
 
@@ -302,10 +302,10 @@ export interface HomeCounts {
   readonly blockedKeys: number
   /** The number of events that are waiting to be published. */
   readonly events: number
-  /** The number of dead events. Nodes of earlier releases omit this field. */
-  readonly deadEvents?: number
-  /** The number of stored follow-ups. Nodes of earlier releases omit this field. */
-  readonly followUps?: number
+  /** The number of dead events. */
+  readonly deadEvents: number
+  /** The number of stored follow-ups. */
+  readonly followUps: number
   /** The time when the oldest waiting command was accepted, or null if no command is waiting. */
   readonly oldestAcceptedAt: number | null
 }

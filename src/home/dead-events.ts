@@ -1,6 +1,6 @@
 /**
  * Defines how every home stores a dead event. The event stays in its row, and its JSON text starts with the `refusal`
- * property. This needs no extra column. A release that does not support dead events treats the row as a waiting event.
+ * property. This needs no extra column.
  */
 import type { DeadItem, Refusal } from '../components/queue/outbox/feed-contract.ts'
 import type { QueuedEvent, StoredEvent } from './contract.ts'

@@ -15,7 +15,8 @@ import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import type { Home, HomeOptions } from './contract.ts'
 import { homeClosedError } from './batch-failures.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from '../../test/support/home/harness.ts'
-import type { NodeInfo, SharedHome } from './cluster-contract.ts'
+import { nodeInfo } from '../../test/support/cluster/node-info.ts'
+import type { SharedHome } from './cluster-contract.ts'
 import { openHome, shareHome } from './open.ts'
 import { openReaders } from './open-query-readers.ts'
 import { store } from '../../test/support/home/postgres/homes.ts'
@@ -178,8 +179,6 @@ const scenes: Record<string, (place: Place, port: number) => Promise<Subject>> =
     }
   },
 }
-
-const nodeInfo: NodeInfo = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
 
 /** Builds a scenario in which the node has been removed from the cluster as dead, so its next heartbeat registers the node again. */
 async function heartbeatSubject(place: Place, port: number, fault: Fault): Promise<Subject> {

@@ -1,6 +1,6 @@
 /**
- * Checks file permissions before startup. Restricts access to the files that only Headrace uses, which an earlier
- * version may have left accessible to other users. Warns once about any other exposed files.
+ * Checks file permissions before startup. Restricts access to the files that only Headrace uses, if they are
+ * accessible to other users. Warns once about any other exposed files.
  */
 import { existsSync, lstatSync, readdirSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'

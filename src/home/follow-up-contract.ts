@@ -11,7 +11,7 @@ export type FollowUpCause =
       readonly command: string
       readonly id: string
       readonly position: number
-      /** The position of the first command of the flow. Absent if that command is the cause, and in the data of 0.4.0. */
+      /** The position of the first command of the flow. Absent if that command is the cause. A stored cause may lack it too. */
       readonly root?: number | undefined
       readonly schedule?: undefined
     }

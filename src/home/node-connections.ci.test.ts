@@ -12,7 +12,6 @@ import { postgres } from '../databases/postgres/database.ts'
 import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { accept, type App, type AppDefinition, command, defineApp, query, table } from '../entries/index.ts'
 import { diagnose } from '../operate/doctor/app-health-diagnostics.ts'
-import type { Operations } from '../link/contract.ts'
 
 const schema = 'create table if not exists post (id varchar(20) primary key, likes integer not null)'
 
@@ -58,7 +57,7 @@ function watchSockets(url: string): () => number {
   return () => peak
 }
 
-const doctor = (app: App) => diagnose(app.link.operations as Required<Operations>)
+const doctor = (app: App) => diagnose(app.link.operations)
 const findingOf = async (app: App) => (await doctor(app)).findings.find(({ check }) => check === 'database-connections')
 const byPost = { partitionBy: 'post' }
 

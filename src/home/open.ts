@@ -7,7 +7,6 @@ import type { DecidingHome, Home, HomeOptions, OpenHome } from './contract.ts'
 import { appFilesOf, filesOf, homeFileOf, homeServerOf, otherServersOf, serverNamesOf } from './file-locations.ts'
 import type { LastBatchStore, NodeIdentity, SharedHome } from './cluster-contract.ts'
 import { refuseMissingPartition } from './sqlite/partition-layout.ts'
-import { readHomeSummary } from './sqlite/read-only-home.ts'
 import { openSqliteHome } from './sqlite/start.ts'
 import { withServers } from './servers/with-servers.ts'
 
@@ -32,11 +31,6 @@ export async function findHome(options: HomeOptions, { named, commands, outcomes
   const home = named ? options.home : await chooseHome({ ...options, home: defaultHome })
   if (hasJournal) await (await import('./journal/import.ts')).importJournal({ ...options, home }, outcomesMax)
   return home
-}
-
-/** Returns the `outcomesMax` that the app had when its home imported a 0.1.0 journal, or null if home has not imported a journal. */
-export function firstOutcomesMax(options: HomeOptions): number | null {
-  return homeServerOf(options) === undefined ? (readHomeSummary(homeFileOf(options).path)?.firstOutcomesMax ?? null) : null
 }
 
 export const openHome: OpenHome = async (options) => {

@@ -95,7 +95,7 @@ export function planRedrive(deadLetters: readonly DeadLetter[], { outcomes, wait
 
 /**
  * Home's field `tried` holds the position of a command that runs alone, or the negated size of a batch. No command has
- * a negative position, so a release that knows only positions finds no command.
+ * a negative position.
  */
 export const triedBatch = (size: number | undefined): { readonly tried?: number } => (size === undefined ? {} : { tried: -size })
 

@@ -239,15 +239,14 @@ export interface RedrivePage {
 
 /**
  * The operations that operators can call. Arguments and results are plain data, so that they can be sent over a socket
- * as JSON. Each operation has an entry in `operationTable`. A custom link written for an earlier release may lack the
- * optional operations, but all of Headrace's own links implement them.
+ * as JSON. Each operation has an entry in `operationTable`.
  */
 export interface Operations {
   status(): Promise<OwnerStatus>
-  readiness?(): Promise<Readiness>
+  readiness(): Promise<Readiness>
   /** Returns the metrics of the node's other processes as a JSON array, in the format of prom-client's `registry.getMetricsAsJSON()`. */
   metrics(): Promise<string>
-  vitals?(): Promise<HealthMetrics>
+  vitals(): Promise<HealthMetrics>
   /** Returns the app's OpenAPI document for routes under the given prefix, as JSON text. */
   openapi(prefix: string): Promise<string>
   deadLetters(page: DeadLetterPage): Promise<DeadLetter[]>
@@ -262,7 +261,7 @@ export interface Operations {
    * Redrives as many of the given dead letters as capacity allows, in one commit. The letters must be sorted by
    * position. Repeating the call does not redrive any letter twice.
    */
-  redriveMany?(deadLetters: readonly ListedDeadLetter[]): Promise<RedrivePage>
+  redriveMany(deadLetters: readonly ListedDeadLetter[]): Promise<RedrivePage>
   /**
    * Discards a dead letter. This unblocks its key, unless another dead letter blocks the key. Throws
    * 'dead-letter-unknown', also if `diedAt` is given and the letter has failed again since then.
@@ -273,53 +272,53 @@ export interface Operations {
    * Counts the contents of home. `heldKeys` is the number of keys that a dead letter blocks. Unlike `status`, this also
    * works on a standby node, and fails if home does not respond.
    */
-  homeCounts?(): Promise<HomeCounts & { readonly heldKeys: number }>
-  deadEvents?(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
+  homeCounts(): Promise<HomeCounts & { readonly heldKeys: number }>
+  deadEvents(options: { readonly after: number; readonly limit: number }): Promise<DeadItem[]>
   /** Queues a dead event to be published again. Throws 'dead-letter-unknown'. */
-  redriveEvent?(position: number): Promise<void>
+  redriveEvent(position: number): Promise<void>
   /** Discards a dead event. Throws 'dead-letter-unknown'. */
-  dropEvent?(position: number): Promise<void>
+  dropEvent(position: number): Promise<void>
   /** Lists stored follow-ups, and the app's schedules. Throws 'option-invalid'. */
-  followUps?(filter: FollowUpSearch): Promise<FollowUpList>
+  followUps(filter: FollowUpSearch): Promise<FollowUpList>
   /** Returns a stored follow-up. Throws 'follow-up-unknown'. */
-  followUp?(ref: FollowUpRef): Promise<FollowUpView>
+  followUp(ref: FollowUpRef): Promise<FollowUpView>
   /** Removes a follow-up, so that it is not applied, and returns it. Throws 'follow-up-unknown' or 'follow-up-started'. */
-  cancelFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
+  cancelFollowUp(ref: FollowUpRef): Promise<FollowUpView>
   /**
    * Makes the next call of a failing `perform` due now, and returns the follow-up as it was. Throws 'follow-up-unknown',
    * 'follow-up-not-failing' or 'follow-up-running'.
    */
-  retryFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
+  retryFollowUp(ref: FollowUpRef): Promise<FollowUpView>
   /** Ends the attempts of a failing `perform`, as if they were used up. Returns and throws like `retryFollowUp`. */
-  giveUpFollowUp?(ref: FollowUpRef): Promise<FollowUpView>
+  giveUpFollowUp(ref: FollowUpRef): Promise<FollowUpView>
   /** Lets `perform` be called although home is a restored or moved copy. */
-  allowPerform?(): Promise<void>
+  allowPerform(): Promise<void>
   /** Lists what is due, in order of time. Throws 'option-invalid'. */
-  agenda?(filter: AgendaFilter): Promise<Agenda>
+  agenda(filter: AgendaFilter): Promise<Agenda>
   /** Lists the latest commands that match the filter. Throws 'parameter-invalid'. */
-  latestCommands?(filter: CommandFilter): Promise<CommandPage>
+  latestCommands(filter: CommandFilter): Promise<CommandPage>
   /** Returns what is known about one command. Throws 'outcome-missing'. */
-  commandStory?(ref: string): Promise<CommandStory>
+  commandStory(ref: string): Promise<CommandStory>
   /** Returns the steps that may belong to a flow. An agent builds the flow of a story from the steps of all partitions. */
-  flowSteps?(search: StepSearch): Promise<FoundSteps>
+  flowSteps(search: StepSearch): Promise<FoundSteps>
   /** Lists the follow-ups that were rejected since the owner started. Throws 'parameter-invalid'. */
-  rejectedFollowUps?(filter: RejectionFilter): Promise<RejectionList>
+  rejectedFollowUps(filter: RejectionFilter): Promise<RejectionList>
   /** Returns the owner's recent activity, with the samples that ended after the given time. */
-  activity?(after: number): Promise<Activity>
+  activity(after: number): Promise<Activity>
   /**
    * Lists what waits for an operator in the components that are open in the app's process on this node, and in the
    * owner's process. `visited` names the processes whose components the caller has already read.
    */
-  componentAttention?(limit: number, visited?: readonly string[]): Promise<ComponentGroup[]>
+  componentAttention(limit: number, visited?: readonly string[]): Promise<ComponentGroup[]>
   /** Applies an action to items that `componentAttention` has listed. */
-  actOnComponents?(request: AttentionRequest): Promise<AttentionResult[]>
+  actOnComponents(request: AttentionRequest): Promise<AttentionResult[]>
   /** Returns the results of the owner's health checks, both failed and passed. Responds within seconds, even if home is unresponsive. */
-  troubles?(): Promise<Finding[]>
+  troubles(): Promise<Finding[]>
   /** Checks whether this node can open a new connection to each database server. Responds within seconds. */
-  databases?(): Promise<Finding[]>
+  databases(): Promise<Finding[]>
   nodes(): Promise<readonly NodeStatus[]>
   /** Lists the app's partitions, in order. Throws 'route-unknown' if the app has none. */
-  partitions?(): Promise<readonly PartitionView[]>
+  partitions(): Promise<readonly PartitionView[]>
   /** Starts or stops draining a node. Throws 'node-unknown', or 'node-alone' if no other node could take over. */
   drain(node: string, draining: boolean): Promise<void>
   /** Records the address on which this node listens. */
@@ -328,13 +327,13 @@ export interface Operations {
    * For an edge of an app with partitions: returns the routes as soon as they differ from `version`, or null after a
    * short wait. `hasUnreadCalls` is true if the edge has sent commands that their owner may not have received.
    */
-  routes?(version: string, hasUnreadCalls: boolean): Promise<Routes | null>
+  routes(version: string, hasUnreadCalls: boolean): Promise<Routes | null>
   /** For the node that runs a partition's process: returns its status. If `shouldOwn` is true, the process requests ownership. If `isLeaving` is true, it starts no more calls of `perform`. `address` is where the node serves HTTP. */
-  partitionStatus?(shouldOwn: boolean, isLeaving?: boolean, address?: NodeAddress | null): Promise<PartitionStatus>
+  partitionStatus(shouldOwn: boolean, isLeaving?: boolean, address?: NodeAddress | null): Promise<PartitionStatus>
   /** Stores follow-ups from another partition. Resolves when they are committed. Repeating the call stores nothing twice. */
-  deliver?(page: FollowUpPage): Promise<void>
+  deliver(page: FollowUpPage): Promise<void>
   /** Returns the follow-ups that wait under this name, in the partitions that respond. */
-  findNamed?(name: string): Promise<NamedFollowUp[]>
+  findNamed(name: string): Promise<NamedFollowUp[]>
 }
 
 export interface Link {
@@ -359,13 +358,12 @@ export interface Link {
   /**
    * Checks a watcher's access, or polls for the result of a live query. A result includes every commit that was
    * acknowledged before the call. Throws the errors of `ask`, 'query-not-watchable', 'watch-outdated' or 'streams-full'.
-   * A link that was written for an earlier release lacks this method.
    */
-  watch?: WatchRequest
+  readonly watch: WatchRequest
   readonly operations: Operations
 }
 
-/** How an operation or request is forwarded. Its name is part of the wire protocol, and is sent to nodes of other versions. */
+/** How an operation or request is forwarded. */
 interface RoutingRule {
   /** Which node handles the operation: the node that received it, or the owner of home, which may be another node. */
   readonly by?: 'node' | 'owner'

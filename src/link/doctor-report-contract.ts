@@ -1,6 +1,6 @@
 /** The results that the checks of `headrace doctor` report about a machine or a running node. */
 import { formatElapsed } from '../std/text/format.ts'
-import { errorMessage, fieldOf } from '../std/errors/thrown-values.ts'
+import { errorMessage } from '../std/errors/thrown-values.ts'
 import { timedOut, withTimeout } from '../std/async/timeout.ts'
 
 /** 'unknown' means that the check could not determine a result, which never counts as healthy. */
@@ -52,6 +52,3 @@ export async function runProbe<T>(request: () => Promise<T>, ms: number): Promis
 }
 
 export const asSentence = (text: string): string => (/[.!?…]$/.test(text) ? text : `${text}.`)
-
-/** Recognizes the errors with which a link or an HTTP server of an earlier release refuses an operation that it does not support. */
-export const isUnknownCall = (error: unknown): boolean => ['link-broken', 'route-unknown'].includes(fieldOf(error, 'code') as string)

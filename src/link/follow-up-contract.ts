@@ -9,7 +9,7 @@ export interface FollowUpView {
   readonly number: number
   readonly name: string | null
   readonly command: string
-  /** The key at the time of the send. Absent if no key was stored, or if the owner runs 0.4.0. */
+  /** The key at the time of the send. Absent if no key was stored. */
   readonly key?: string
   readonly tenant: string
   readonly id: string
@@ -55,8 +55,8 @@ export interface FollowUpList {
    * an empty page is the last.
    */
   readonly followUps: readonly FollowUpView[]
-  /** The `after` of the next page, or null if this page is the last. Absent if the owner runs 0.4.0. */
-  readonly next?: number | null
+  /** The `after` of the next page, or null if this page is the last. */
+  readonly next: number | null
   /** The number of all stored follow-ups, regardless of the filter. */
   readonly total: number
   readonly schedules: readonly ScheduleView[]

@@ -3,7 +3,6 @@
  * page from bounded *parts*: the owner from ranges of rows, an agent from the partial pages of its partitions, and the
  * command line from the partial pages of a node.
  */
-import { HeadraceError } from '../std/errors/errors.ts'
 import type { FollowUpSearch } from './follow-up-contract.ts'
 
 /** A partial search reads no further part after this time, so that it ends well within the timeout of a request. */
@@ -31,18 +30,4 @@ export async function fillPage<Page extends Part>(search: FollowUpSearch, read: 
     if (part.next === null || performance.now() >= endsAt) return { ...part, followUps }
     after = part.next
   }
-}
-
-/** Reads one page from an owner of any release. Throws 'route-unknown' for a key if the owner runs 0.4.0, which ignores the key. */
-export async function readPage<Page extends Pick<Part, 'followUps'> & Partial<Part>>(
-  search: FollowUpSearch,
-  read: (search: FollowUpSearch) => Promise<Page>,
-): Promise<Page & Pick<Part, 'next'>> {
-  const page = await read(search)
-  if (page.next !== undefined) return { ...page, next: page.next }
-  if (search.key !== undefined)
-    throw new HeadraceError('route-unknown', 'The owner runs an earlier release, which cannot search follow-ups by key.')
-  const last = page.followUps.at(-1)
-  const hasMore = last !== undefined && (await read({ ...search, after: last.number, limit: 1 })).followUps.length > 0
-  return { ...page, next: hasMore ? last.number : null }
 }

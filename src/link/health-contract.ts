@@ -44,19 +44,17 @@ export interface OwnerHealthMetrics {
   readonly held: readonly { readonly database: string; readonly table: string | null; readonly ms: number }[]
   /** The age of the oldest waiting command whose key is not blocked. 0 if there is no such command. */
   readonly unparkedMs: number
-  /** The number of requests in the waiting room, and how long the oldest has waited. Absent if the owner runs an earlier release. */
-  readonly room?: { readonly size: number; readonly oldestMs: number }
+  /** The number of requests in the waiting room, and how long the oldest has waited. */
+  readonly room: { readonly size: number; readonly oldestMs: number }
   /** The recent refusals for lack of capacity. */
   readonly refusedPerSecond: number
   /** The recent refusals by a rate limit. */
   readonly limitedPerSecond: number
   readonly greediest: readonly { readonly tenant: string; readonly takenPerSecond: number; readonly refusedPerSecond: number }[]
-  /** Absent if the owner runs an earlier release. */
-  readonly limits?: readonly LimitMetrics[]
+  readonly limits: readonly LimitMetrics[]
   /** Present only if the app reads commands from a Kafka or RocketMQ log. */
   readonly log?: LogHealthMetrics
-  /** Absent if the owner runs an earlier release. */
-  readonly followUps?: FollowUpMetrics
+  readonly followUps: FollowUpMetrics
 }
 
 export interface ClusterHealthMetrics {

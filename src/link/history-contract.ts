@@ -89,7 +89,7 @@ export interface CommandStory extends CommandSummary {
   readonly scheduled: readonly FollowUpView[]
   /** The position of the first command of the flow, if this command is a later step and its cause is known. */
   readonly root?: number | undefined
-  /** Covers all partitions. Absent unless the command has committed, and if the owner runs an earlier release. */
+  /** Covers all partitions. Absent unless the command has committed. */
   readonly flow?: Flow | undefined
 }
 
@@ -136,9 +136,9 @@ export interface ActivitySample {
   readonly batchSize: number | null
   /** The number of accepted commands that have no outcome, in memory, in home or in the command queue. */
   readonly backlog: number
-  /** The most callers in the waiting room, and their longest wait. Absent if the owner runs an earlier release. */
-  readonly roomSize?: number
-  readonly roomMs?: number
+  /** The most callers in the waiting room, and their longest wait. */
+  readonly roomSize: number
+  readonly roomMs: number
 }
 
 export interface CommandActivity {

@@ -21,7 +21,7 @@ export interface ReplyChannel {
   readonly client: number
   readonly isToNode: boolean
   trackCall(number: number, open: RemoteCaller | AbortController): void
-  /** Throws 'link-broken' if this version does not know the method. */
+  /** Throws 'link-broken' if there is no such method. */
   call(method: string, args: readonly unknown[], signal: AbortSignal): Promise<unknown>
   sendOutcome(number: number, outcome: Settled): void
   sendPersisted(number: number): void

@@ -15,7 +15,8 @@ import { defectCode } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { LinkClient, type LinkClientOptions } from './client.ts'
-import type { Caller, CommandMessage, Link, Settled } from './contract.ts'
+import { type Caller, type CommandMessage, type Link, operationNames, type Settled } from './contract.ts'
+import { createOperations } from './forward.ts'
 import { FrameWriter } from './frames.ts'
 import { linkVersion, toEdge, toOwner } from './protocol.ts'
 import { LinkServer, type LinkServerOptions } from './server.ts'
@@ -65,8 +66,9 @@ function testOwner(changes: Partial<Link> = {}) {
     awaitOutcome: (_address, signal) =>
       new Promise((_resolve, reject) => signal.addEventListener('abort', () => reject(new HeadraceError('wait-aborted')))),
     ask: async ({ input }) => input,
+    watch: nothing,
     operations: {
-      status: nothing,
+      ...createOperations(operationNames, nothing),
       metrics: async () => '[{"name":"owner"}]',
       openapi: async (prefix) => prefix,
       deadLetters: async ({ after }) => [{ position: after } as never],

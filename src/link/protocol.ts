@@ -7,7 +7,7 @@ import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 
 /** Must change whenever a message format changes. An edge and an owner with different versions cannot communicate. */
-export const linkVersion = 5
+export const linkVersion = 6
 
 /** A call number that is never assigned. A reply with this number only shows that the owner is still reading from the edge. */
 export const noCallNumber = 0
@@ -21,7 +21,7 @@ export const toOwner = {
   persist: 3,
   /** Sends a request or operation. Fields: call number, method name, arguments as JSON. */
   request: 4,
-  /** The caller of a request or a command has left. Field: the call number. An owner of an earlier release persists the command. */
+  /** The caller of a request or a command has left. Field: the call number. */
   cancel: 5,
   /** The reply to `requestMetrics`. Field: the edge's metrics as JSON. */
   metrics: 6,
@@ -44,7 +44,7 @@ export const toEdge = {
   requestMetrics: 6,
 } as const
 
-/** A ping only asks for a reply. An owner of an earlier version refuses it, which also proves that it is alive. */
+/** A ping only asks for a reply. */
 export const pingMethod = 'alive'
 
 export const statuses = ['committed', 'rejected', 'failed'] as const

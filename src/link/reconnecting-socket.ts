@@ -8,7 +8,7 @@ import { linkVersion, toOwner } from './protocol.ts'
 const reconnectMs = 10
 /**
  * The delay grows by 10% each time a peer accepts the connection but does not complete the handshake. Such a peer may
- * be about to become the owner, or may run an incompatible version and never complete it.
+ * be about to become the owner, or may never complete it.
  */
 const reconnectMsMax = 250
 const pingEveryMs = 200

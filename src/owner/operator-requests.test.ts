@@ -58,7 +58,7 @@ type DeadLetters = Awaited<ReturnType<App['deadLetters']['list']>>
 const actions: Record<string, (app: App, deadLetters: DeadLetters) => Promise<unknown> | undefined> = {
   'a drop': (app, [deadLetter]) => app.deadLetters.drop(deadLetter?.position ?? 0),
   'a redrive': (app, [deadLetter]) => app.deadLetters.redrive(deadLetter?.position ?? 0),
-  'a page of a redrive': (app, deadLetters) => app.link.operations.redriveMany?.(deadLetters),
+  'a page of a redrive': (app, deadLetters) => app.link.operations.redriveMany(deadLetters),
 }
 
 describe('during phase 2 of the batch that created a dead letter,', () => {

@@ -12,7 +12,7 @@ import type { Backlog } from './backlog/backlog.ts'
 import type { ObserverOperations } from './observer.ts'
 
 /** The requests, such as metrics and draining, that the owner's node implements. */
-export type Services = Omit<Required<Operations>, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
+export type Services = Omit<Operations, OwnerOperationName | 'status' | 'readiness' | 'vitals'>
 
 /** The defaults for the requests that the node does not provide. */
 export const noServices: Services = {
@@ -44,7 +44,7 @@ interface OperationsDependencies {
   readonly relay: EventRelay
   readonly followUps: FollowUps
   readonly inspection: FollowUpInspection
-  readonly findNamed: Required<Operations>['findNamed']
+  readonly findNamed: Operations['findNamed']
 }
 
 export function ownerOperations({
@@ -56,7 +56,7 @@ export function ownerOperations({
   followUps,
   inspection,
   findNamed,
-}: OperationsDependencies): Pick<Required<Operations>, Exclude<OwnerOperationName, keyof ObserverOperations>> {
+}: OperationsDependencies): Pick<Operations, Exclude<OwnerOperationName, keyof ObserverOperations>> {
   const throwUnknown = (position: number): never => {
     throw new HeadraceError('dead-letter-unknown', `There is no dead letter at position ${position}. List them: headrace dlq ls.`)
   }

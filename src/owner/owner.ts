@@ -120,7 +120,7 @@ export interface OwnerDependencies {
 }
 
 export class Owner implements Link {
-  readonly operations: Required<Operations>
+  readonly operations: Operations
   readonly identity: IdentityRule | null
   readonly followUpInspection: FollowUpInspection
   readonly #dependencies: OwnerDependencies

@@ -28,7 +28,6 @@ import type {
   WatchMessage,
 } from '../link/contract.ts'
 import { partitionsLabel } from '../operate/doctor/cluster-diagnostics.ts'
-import { callOperation } from '../link/forward.ts'
 import type { FollowUpPage, Routes } from '../link/partition-contract.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
 import type { WatchReply } from '../link/watch-contract.ts'
@@ -67,7 +66,7 @@ const closeMsMax = 500
 
 export class Agent implements RunningApp {
   readonly identity: IdentityRule | null
-  readonly operations: Required<Operations>
+  readonly operations: Operations
   readonly #options: OpenAppOptions
   readonly #membership: Membership
   readonly #partitions: NodePartitions
@@ -249,7 +248,7 @@ export class Agent implements RunningApp {
   async #deliver(page: FollowUpPage): Promise<void> {
     const owner = page.generation === this.#router.routes.generation ? this.#router.links[page.to] : undefined
     if (owner === undefined) throw new HeadraceError('not-ready')
-    await callOperation(owner, 'deliver', [page])
+    await owner.operations.deliver(page)
   }
 
   async describe(): Promise<AppDescription> {

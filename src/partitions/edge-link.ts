@@ -6,8 +6,6 @@
  * edge's commands until the node restarts. A switch would let commands overtake those that the agent still has.
  */
 import { LinkClient, type LinkClientOptions } from '../link/client.ts'
-import { callOperation } from '../link/forward.ts'
-import type { Routes } from '../link/partition-contract.ts'
 import { withTracing } from '../link/tracing.ts'
 import { pause } from '../std/async/backoff.ts'
 import { detach } from '../std/async/detach.ts'
@@ -37,8 +35,8 @@ export class EdgeLink extends LinkClient {
     const { signal } = this.#lifetime
     while (!signal.aborted) {
       try {
-        const routes = await callOperation(this, 'routes', [router.routes.version, router.hasUnreadCalls])
-        if (routes && !signal.aborted) router.update(routes as Routes)
+        const routes = await this.operations.routes(router.routes.version, router.hasUnreadCalls)
+        if (routes && !signal.aborted) router.update(routes)
       } catch (error) {
         // A failover has taken the app back to the time before it had partitions.
         if (HeadraceError.is(error) && error.code === 'route-unknown') break

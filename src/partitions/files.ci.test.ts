@@ -148,7 +148,7 @@ describe('a follow-up for another partition', () => {
       [pageOf(4, 8), pageOf(2), pageOf(16)],
     ]) {
       const { app } = await start(twoFiles(dataDir))
-      for (const page of pages) await app.link.operations.deliver?.(page)
+      for (const page of pages) await app.link.operations.deliver(page)
       await app.stop()
     }
     const { app, balance } = await start(twoFiles(dataDir))

@@ -10,7 +10,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { PartitionStatus, ProcessReport, ProcessState } from '../home/partition-contract.ts'
 import type { Link, NodeAddress } from '../link/contract.ts'
-import { callOperation } from '../link/forward.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
@@ -92,9 +91,9 @@ export class LocalPartition {
     this.excuse()
     while (!signal.aborted) {
       // The request fails while the process is being restarted, and the process then counts as stalled after a while.
-      const request = [this.#isChosen, this.isLeaving, this.#events.httpAddress?.() ?? null]
-      const status = await callOperation(link, 'partitionStatus', request).catch(() => null)
-      if (status !== null && !signal.aborted) this.#observe(status as PartitionStatus)
+      const address = this.#events.httpAddress?.() ?? null
+      const status = await link.operations.partitionStatus(this.#isChosen, this.isLeaving, address).catch(() => null)
+      if (status !== null && !signal.aborted) this.#observe(status)
       await this.#wakeup.wait({ signal, ms: this.state === 'standby' ? standbyPollMs : pollMs })
     }
   }

@@ -19,7 +19,7 @@ export interface RootSessionDependencies {
   readonly options: HomeOptions
   readonly identity: NodeIdentity
   /** `host` is the local address of the connection to the database. */
-  readonly nodeInfo: (host: string) => NodeInfo
+  readonly nodeInfo: (host: string) => Omit<NodeInfo, 'challenge' | 'repeats'>
   readonly isUrgent: () => boolean
   /** Called when the layout may have changed. If it rejects, it is called again after the next heartbeat. */
   readonly readLayout: () => Promise<void>
@@ -36,7 +36,7 @@ export class RootSession {
   #respondedAt = performance.now()
   #recoveredAt = Number.NEGATIVE_INFINITY
 
-  /** Joins the nodes of this database. Throws the errors of `shareHome`, or 'node-name-taken'. */
+  /** Joins the nodes of this database. Throws the errors of `shareHome`, 'node-name-taken' or 'node-version-differs'. */
   static async open(dependencies: RootSessionDependencies): Promise<RootSession> {
     const home = (await shareHome(dependencies.options, dependencies.identity)) as SharedHome
     const session = new RootSession(home, dependencies)
@@ -114,7 +114,7 @@ export class RootSession {
 
   get others(): LiveNode[] {
     return this.#otherRows.flatMap((row) => {
-      const { partitions, commands, queries = [] } = row.about
+      const { partitions, commands, queries } = row.about
       if (partitions === undefined || this.#silentMs(row) >= silentMsMax) return []
       // The node announces a drain only with its next heartbeat.
       const mode = row.draining && partitions.mode === 'ready' ? 'draining' : partitions.mode
@@ -123,7 +123,7 @@ export class RootSession {
   }
 
   get mayHaveUndeliveredCommands(): boolean {
-    return this.#otherRows.some((row) => row.about.sends === true || this.heartbeats.failureDetector.silentMs(row.name) > lateMs)
+    return this.#otherRows.some((row) => row.about.sends || this.heartbeats.failureDetector.silentMs(row.name) > lateMs)
   }
 
   close(): Promise<void> {

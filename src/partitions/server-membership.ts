@@ -115,7 +115,7 @@ export class ServerMembership implements Membership {
     this.#layout = { ...layout, rules: { ...this.#layout?.rules, ...layout.rules } }
   }
 
-  #nodeInfo(host: string): NodeInfo {
+  #nodeInfo(host: string): Omit<NodeInfo, 'challenge' | 'repeats'> {
     const { definition, version } = this.#options
     const urls: NodeUrls = this.httpAddress === null ? { url: null } : urlsOf(this.httpAddress, host)
     const names = { commands: publicNamesOf(definition.commands), queries: publicQueryNamesOf(definition.queries) }

@@ -62,7 +62,7 @@ describe.skipIf(missing !== null)(`partitions in PostgreSQL${skipSuffix(missing)
     const stateOfNode = async () => (await operations.nodes()).find(({ name }) => name === 'drained')?.state
     for (const [shard, url] of urls.entries()) {
       const database = new URL(url).pathname.slice(1)
-      const problemOfShard = async () => (await operations.partitions?.())?.[shard]?.problem
+      const problemOfShard = async () => (await operations.partitions())?.[shard]?.problem
       await expect.poll(() => loads(app)).toEqual([1, 1])
       await admin.query(`alter database ${database} allow_connections false`)
       await admin.query('select pg_terminate_backend(pid) from pg_stat_activity where datname = $1', [database])

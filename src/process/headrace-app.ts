@@ -15,7 +15,6 @@ import { homeServerOf } from '../home/file-locations.ts'
 import { openReaders } from '../home/open-query-readers.ts'
 import { keepDataPrivate } from '../home/file-permissions.ts'
 import type { CommandMessage, Link, NodeAddress, OwnerStatus, QueryMessage, Settled, Taken } from '../link/contract.ts'
-import { readPage } from '../link/follow-up-pages.ts'
 import { forward } from '../link/forward.ts'
 import { StopDeadline } from '../link/stop-deadline.ts'
 import { withTracing } from '../link/tracing.ts'
@@ -93,7 +92,7 @@ export class HeadraceApp implements App {
       list: async (options = {}) => {
         checkNames('followUps.list()', options, ['after', 'limit', 'command', 'key', 'name'])
         const { after = 0, limit = 100, command, key, name } = options
-        return readPage({ after, limit, command, key, name }, link.operations.followUps)
+        return link.operations.followUps({ after, limit, command, key, name })
       },
       get: link.operations.followUp,
       cancel: link.operations.cancelFollowUp,

@@ -53,7 +53,7 @@ runAsChild<OwnerConfig>(async (config, { reportLoaded, reportFailure, forwardLog
   }
   const heartbeats = new OwnerHeartbeats(paths, definition, previousOwner?.sent)
   const links = { watch: heartbeats, ...(previousOwner === null ? {} : { past: previousOwnerMessages(previousOwner) }) }
-  const ownMetrics = async (): Promise<string> => metrics.collectJson(owner.status(), owner.operations.vitals?.())
+  const ownMetrics = async (): Promise<string> => metrics.collectJson(owner.status(), owner.operations.vitals())
   const performers = new Performers(definition, { file: config.file, dataDir, limits: config.limits ?? {} })
   let hasFailed = false
   const stopDeadline = new StopDeadline(() => definition.options.stopTimeoutMs)

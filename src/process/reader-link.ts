@@ -91,7 +91,7 @@ export class ReaderLink implements QueryLoader {
   }
 
   async indexFindings(): Promise<Finding[]> {
-    const result = await runProbe(async () => this.#client?.operations.troubles?.(), findingsWaitMsMax)
+    const result = await runProbe(async () => this.#client?.operations.troubles(), findingsWaitMsMax)
     return 'answer' in result ? (result.answer ?? []) : []
   }
 

@@ -1,9 +1,8 @@
-/** During a deployment, the owner may run a version that cannot serve a live query yet. Its refusal must not be final for the caller. */
+/** During a deployment, the owner may run a version of the app that cannot serve a live query yet. Its refusal must not be final for the caller. */
 import { type AnyQuery, isCached } from '../app/query.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
-/** An owner of a release without live queries replies with 'link-broken'. */
-const outdatedCodes: ReadonlySet<string> = new Set(['query-unknown', 'query-not-watchable', 'link-broken'])
+const outdatedCodes: ReadonlySet<string> = new Set(['query-unknown', 'query-not-watchable'])
 
 /**
  * Rethrows an owner's error. It becomes 'not-ready' if this node's version of the query could be watched. `isValid` is

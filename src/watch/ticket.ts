@@ -17,9 +17,9 @@ export function signTicket(secret: string, { query, input, tenant, caller }: Que
   return `${issuedAt.toString(36)}.${createHmac('sha256', secret).update(signed).digest('base64url').slice(0, 22)}`
 }
 
-/** Checks the caller and the input. Returns undefined if the owner runs a release without tickets. */
-export async function issueTicket(watch: WatchRequest, message: QueryMessage, ticketAt = Date.now()): Promise<string | undefined> {
-  return (await watch({ ...message, ticketAt })).ticket
+/** Checks the caller and the input. */
+export async function issueTicket(watch: WatchRequest, message: QueryMessage, ticketAt = Date.now()): Promise<string> {
+  return (await watch({ ...message, ticketAt })).ticket as string
 }
 
 /** Throws 'watch-outdated' unless the ticket was recently issued for this message. */

@@ -1,13 +1,11 @@
 /** Tests the streams of live queries behind HAProxy and nginx, with fake nodes. */
 import { spawn } from 'node:child_process'
-import { readFileSync, writeFileSync } from 'node:fs'
 import { cpus } from 'node:os'
-import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { freePort, serverMissing, startBalancerProgram } from '../support/dev-servers/servers.ts'
+import { freePort, serverMissing } from '../support/dev-servers/servers.ts'
 import { main } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
-import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { afterTest } from '../support/apps.ts'
 import { poll } from '../support/concurrent.ts'
 import { closeWatchers, startWatchers, type Watcher } from '../watch/many-watchers.ts'
 import { startTestBalancer, urls } from './balancer-suite.ts'
@@ -85,21 +83,6 @@ for (const program of ['haproxy', 'nginx'] as const) {
 
       closeWatchers(watchers.filter(({ results }) => results.length > 0))
       await poll(() => refused().length).toBe(0)
-    })
-
-    it('and other requests reach the nodes with a configuration that 0.3.0 printed', async () => {
-      const nodes = await FakeCluster.start(2)
-      const text = readFileSync(join(import.meta.dirname, `released/${program}-0.3.0.conf`), 'utf8')
-      const include = join(temporaryFolder(), 'nodes.conf')
-      writeFileSync(include, `upstream headrace { server ${nodes.all[0]?.address}; }`)
-      const server = await startBalancerProgram(program, (directory, port) =>
-        text.replace('54321', String(port)).replaceAll('PATH', program === 'nginx' ? include : join(directory, 'admin.sock')),
-      )
-      afterTest(() => server.stop())
-      const [config, socket] = [join(server.directory, 'balancer.conf'), join(server.directory, 'admin.sock')]
-      await startTestBalancer({ program, nodes: urls(nodes), running: program === 'nginx' ? { include, config } : { socket } })
-      await poll(async () => (await countResponders(server.url, 20)).size).toBe(2)
-      expect((await watch(server.url, 1))[0]?.results).toHaveLength(1)
     })
 
     if (program !== 'haproxy') return

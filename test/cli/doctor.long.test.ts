@@ -166,19 +166,15 @@ describe.skipIf(noMariadb !== null)(`on MariaDB${skipSuffix(noMariadb)}`, () => 
   })
 })
 
-test('a node without the doctor route is examined through its other routes, and is not reported as healthy', async (t) => {
+test('an address without the operator routes is reported as the wrong port', async (t) => {
   const node = await started(t, '', {}, social)
-  let lacks = /^\/admin\/doctor/
-  const older = createServer(({ url = '' }, response) => {
-    fetchAdmin(node.url + (lacks.test(url) ? '/admin/nothing' : url))
+  const proxy = createServer((_request, response) => {
+    fetchAdmin(`${node.url}/admin/nothing`)
       .then(async (upstream) => response.writeHead(upstream.status).end(await upstream.text()))
       .catch(() => response.destroy())
   })
-  t.onTestFinished(() => void older.close())
-  await once(older.listen(0, '127.0.0.1'), 'listening')
-  const doctor = () => headrace(['doctor', '--json', '--url', `:${(older.address() as AddressInfo).port}`])
-  const doctorResult = await doctor()
-  expect([doctorResult.code, onlyDocument(doctorResult)]).toMatchObject([1, { ok: false, errors: 0, unknown: 1 }])
-  lacks = /^\/admin/
-  expect((await doctor()).stderr).toContain('Specify the operations port')
+  t.onTestFinished(() => void proxy.close())
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  const { stderr } = await headrace(['doctor', '--url', `:${(proxy.address() as AddressInfo).port}`])
+  expect(stderr).toContain('Specify the operations port')
 })

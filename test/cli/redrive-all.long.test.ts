@@ -13,8 +13,6 @@ import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { redriveAll } from '../../src/tools/cli/dlq/redrive-all.ts'
 import type { Terminal } from '../../src/tools/cli/shell/terminal.ts'
 import { serve } from '../../src/edge/index.ts'
-import type { Link } from '../../src/link/contract.ts'
-import { protocolError } from '../../src/link/frames.ts'
 import { deferred } from '../../src/std/async/deferred.ts'
 import { serverMissing } from '../support/dev-servers/servers.ts'
 import { partsOf } from '../process/processes.ts'
@@ -30,20 +28,18 @@ const missing = serverMissing('postgres')
 type Interceptor = (nth: number) => Promise<'answered' | 'lost'> | 'answered' | 'lost'
 
 /**
- * Starts a proxy in front of a node, and returns the proxy's URL. If `intercept` is 'earlier', the proxy imitates a
- * node of an earlier release, which has no route for redriving a page of dead letters. The first redrive requests are
+ * Starts a proxy in front of a node, and returns the proxy's URL. The first redrive requests are
  * refused with the HTTP statuses in `refusals`.
  */
-async function startProxy(url: string, intercept: Interceptor | 'earlier', refusals: number[] = []): Promise<string> {
+async function startProxy(url: string, intercept: Interceptor, refusals: number[] = []): Promise<string> {
   let steps = 0
   const pass = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const isStep = request.url === '/admin/dead-letters/redrive'
     const body = await text(request)
     if (isStep && refusals.length > 0) return void response.writeHead(refusals.shift() as number).end('{}')
-    const path = isStep && intercept === 'earlier' ? '/admin/no-such-route' : request.url
-    const upstream = await fetchAdmin(url + path, { method: request.method as 'POST', token, body: isStep ? body : undefined })
+    const upstream = await fetchAdmin(url + request.url, { method: request.method as 'POST', token, body: isStep ? body : undefined })
     const upstreamBody = await upstream.text()
-    if (isStep && intercept !== 'earlier' && (await intercept(++steps)) === 'lost') response.destroy()
+    if (isStep && (await intercept(++steps)) === 'lost') response.destroy()
     else response.writeHead(upstream.status).end(upstreamBody)
   }
   const server = createServer((request, response) => void pass(request, response).catch(() => response.destroy())).listen(0, '127.0.0.1')
@@ -154,7 +150,7 @@ describe('headrace dlq redrive --all', () => {
       redriveMany: async (deadLetters: never) => {
         if (++steps === 2) met.resolve()
         await met.promise
-        return redriveMany?.(deadLetters)
+        return redriveMany(deadLetters)
       },
     })
     const runs = await Promise.all([url, losing].map((target) => run(target, { command: 'note.run' })))
@@ -198,15 +194,6 @@ describe('headrace dlq redrive --all', () => {
     const { url, send } = await served(4, { outcomesMax: 1_000 })
     await Promise.all(upTo(996).map((half) => send(half * 2 + 1)))
     expect(await run(url, {}, 50)).toMatchObject({ end: expect.stringContaining('outcomesMax is 1000'), tally: { redriven: 0, left: 4 } })
-  })
-
-  it.each(['node', 'owner'])('redrives the matching dead letters one at a time if the %s runs an earlier release', async (old) => {
-    const { n, url, applied } = await served(8)
-    const refuses: Link['operations']['redriveMany'] = () => Promise.reject(protocolError('a request for "redriveMany"'))
-    if (old === 'owner') Object.assign(n.app.link.operations, { redriveMany: refuses })
-    const { end, said: output } = await run(old === 'node' ? await startProxy(url, 'earlier') : url, { command: 'note.batch' })
-    expect([end, output]).toEqual([0, expect.stringMatching(/earlier release.*4 of 4/s)])
-    await applied([1, 3, 5, 7])
   })
 
   it('reports its progress on Ctrl-C, and the next run redrives the rest', async () => {

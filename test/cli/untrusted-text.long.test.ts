@@ -163,15 +163,18 @@ test('untrusted text is escaped in saga errors, and the saga id is one argument 
 })
 
 test('untrusted text is escaped in responses from a node, including error responses', async () => {
+  let listsNodes = true
   const server = createServer((request, response) => {
     const nodes = [{ name: foreign, state: 'up', version: foreign, url: foreign }]
-    const isList = request.url === '/admin/nodes'
+    const isList = listsNodes && request.url === '/admin/nodes'
     response.writeHead(isList ? 200 : 500).end(JSON.stringify(isList ? { nodes } : { code: foreign, detail: foreign }))
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   try {
     const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
     expectHarmless(await headrace(['nodes', '--url', url]))
+    expectHarmless(await headrace(['dlq', 'ls', '--url', url]), `runs Headrace é\n  | ${escaped.slice(3)}`)
+    listsNodes = false
     expectHarmless(await headrace(['dlq', 'ls', '--url', url]), `error: é\n  | ${escaped.slice(3)}`)
   } finally {
     server.close()

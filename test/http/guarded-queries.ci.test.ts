@@ -48,7 +48,7 @@ test('a rejection that was loaded before a commit reaches no caller who came aft
   await set('a', 1)
   const late = app.watch(score, { name: 'a' }).next()
   const message = { query: score.name, tenant: 'default', caller: '', input: '{"name":"a"}' }
-  const onOtherEdge = app.link.watch?.({ ...message, poll: { key: ':a', digest: null, waits: false } })
+  const onOtherEdge = app.link.watch({ ...message, poll: { key: ':a', digest: null, waits: false } })
   expect(await app.query(score, { name: 'a' })).toEqual({ points: 1 })
   gates.open('load')
   expect([await early, (await late).value, (await onOtherEdge)?.result?.body]).toEqual(['query-rejected', { points: 1 }, '{"points":1}'])

@@ -205,7 +205,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await scene.send(steps(0, 2))
     await expect.poll(() => listDeadEvents(app)).toMatchObject([{ code: 'handler-failed' }])
     isBroken = false
-    await app.link.operations.redriveEvent?.((await listDeadEvents(app))[0]?.position as number)
+    await app.link.operations.redriveEvent((await listDeadEvents(app))[0]?.position as number)
     await scene.waitForRows(2)
     expect((await scene.applied()).map(({ id }) => id)).toEqual(['s1', 's0'])
   })
@@ -236,11 +236,11 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
     await expect.poll(async () => (await listDeadEvents(app)).length).toBe(1)
     await scene.send(steps(0, 5))
     await expect
-      .poll(async () => (await app.link.operations.troubles?.())?.find(({ check }) => check === 'log')?.found)
+      .poll(async () => (await app.link.operations.troubles())?.find(({ check }) => check === 'log')?.found)
       .toMatch(/half of deadEventsMax/)
     expect(await logHealthMetrics(app)).toMatchObject({ behind: 5 })
     await sendCommand(app, 'step', { key: 'own', n: 5 }).outcome
-    await app.link.operations.dropEvent?.((await listDeadEvents(app))[0]?.position as number)
+    await app.link.operations.dropEvent((await listDeadEvents(app))[0]?.position as number)
     await scene.waitForRows(6)
   })
 

@@ -209,7 +209,7 @@ export class KafkaFixture {
 export async function waitUntilPublished(app: App): Promise<void> {
   const left = async (): Promise<string> => {
     const { events } = (await app.status()).counts
-    const problems = events === 0 ? [] : await app.link.operations.troubles?.()
+    const problems = events === 0 ? [] : await app.link.operations.troubles()
     return `${events} ${problems?.find(({ check }) => check === 'events')?.found ?? 'left'}`
   }
   await expect.poll(left, { timeout: 150_000, interval: 100 }).toBe('0 left')
@@ -222,9 +222,9 @@ export function openLog(options: KafkaLogOptions) {
   return log
 }
 
-export const listDeadEvents = async (app: App) => (await app.link.operations.deadEvents?.({ after: 0, limit: 100 })) ?? []
+export const listDeadEvents = async (app: App) => (await app.link.operations.deadEvents({ after: 0, limit: 100 })) ?? []
 
-export const logHealthMetrics = async (app: App) => (await app.link.operations.vitals?.())?.owner?.log
+export const logHealthMetrics = async (app: App) => (await app.link.operations.vitals())?.owner?.log
 
 export function spawnKcat(server: Address, args: readonly string[]) {
   const child = spawn(programPath('kcat'), ['-b', `127.0.0.1:${server.port}`, ...args])

@@ -27,7 +27,7 @@ describe.skipIf(skipped)(`kafkaLog${skipped}`, () => {
   const numbers = async (scene: KafkaFixture) => (await scene.applied()).map(({ n }) => n).sort((a, b) => a - b)
   const to = (partition: number, from: number, end: number) => steps(from, end).map((each) => ({ ...each, partition }))
   const partitionsOf = async (topic: string) => partitionsIn(await describeTopics(kafka.producer.session, [topic]), topic)
-  const problemsOf = async (app: App) => (await app.link.operations.troubles?.())?.map(({ found }) => found).join('\n')
+  const problemsOf = async (app: App) => (await app.link.operations.troubles())?.map(({ found }) => found).join('\n')
   /** Reads the first partition from the group's offset to the end, commits, and returns the offsets that were read. */
   const consumeAs = (group: string, { commands }: KafkaFixture) =>
     kcat(kafka.server, [

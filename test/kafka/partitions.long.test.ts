@@ -102,7 +102,7 @@ describe.skipIf(skipped)(`an app with partitions on Kafka${skipped}`, () => {
       await old.stop()
 
       const app = await scene.start({ ...settings, log: { topics: [{ name: scene.commands, command: 'step' }] } })
-      for (const { position } of await listDeadEvents(app)) await app.link.operations.redriveEvent?.(position)
+      for (const { position } of await listDeadEvents(app)) await app.link.operations.redriveEvent(position)
       await waitUntilPublished(app)
       await scene.send([{ key: '', body: '{"key":"k","n":1}' }])
       await scene.waitForRows(2)
@@ -119,7 +119,7 @@ describe.skipIf(skipped)(`an app with partitions on Kafka${skipped}`, () => {
     expect(await codeOf(scene.start(unreachable))).toBe('engine-unavailable')
     await (await scene.start(settings)).stop()
     const app = await scene.start(unreachable)
-    const problem = async () => (await app.link.operations.troubles?.())?.find(({ check }) => check === 'log')?.found
+    const problem = async () => (await app.link.operations.troubles())?.find(({ check }) => check === 'log')?.found
     await expect.poll(problem).toMatch(/^Partitions? 0.*waited in their log/)
   })
 })

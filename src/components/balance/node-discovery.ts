@@ -33,7 +33,7 @@ export interface Listing {
   readonly nodes: readonly ListedNode[]
   /** Explains why some nodes were left out, or why the list is empty. */
   readonly problem: HeadraceError | null
-  /** The source's limit. Nodes of earlier versions do not report it. */
+  /** The source's limit, if it has reported a valid one. */
   readonly headerBytesMax: number | undefined
 }
 

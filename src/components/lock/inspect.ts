@@ -28,8 +28,7 @@ export interface ListLocksOptions {
   /** The maximum number of locks to list. Default: 1000. */
   readonly max?: number | undefined
   /**
-   * Redis only. If true, scans all keys of the server. This also finds locks that are missing from the lock index, such
-   * as locks acquired by earlier releases of Headrace.
+   * Redis only. If true, scans all keys of the server. This also finds locks that are missing from the lock index.
    */
   readonly scan?: boolean | undefined
 }

@@ -31,7 +31,7 @@ import {
   duplicateTablesMessage,
 } from './schema.ts'
 
-/** The ids of advisory locks. Earlier releases acquire the same locks. */
+/** The ids of advisory locks. They never change, because the scripts in users' migrations contain them. */
 export const stepLocks = {
   locks: '4712061871090715',
   database: '4712061871090716',

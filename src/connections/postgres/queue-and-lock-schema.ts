@@ -4,10 +4,9 @@
  *
  * There must be exactly one set of these tables. A second set would cause lost messages, or two holders of the same
  * lock.
- * - Earlier releases look only in `public`, and create missing tables there. So new tables also go to `public`, unless
- *   an option names a schema or `headrace migrate` has created one. Earlier releases cannot use that schema anyway.
+ * - New tables go to `public`, unless an option names a schema or `headrace migrate` has created one.
  * - While the tables are in another schema, a PostgreSQL domain (a user-defined type) in `public` takes the name of the
- *   set's main table. This makes CREATE TABLE for that name fail in every release and script. Migration tools ignore
+ *   set's main table. This makes CREATE TABLE for that name fail in every program and script. Migration tools ignore
  *   domains.
  *
  * The option `schema` selects an additional, independent set of tables. That set is neither located automatically nor

@@ -4,8 +4,7 @@
  * escapes.
  *
  * Invariants:
- * - A character that the encoding supports is never escaped. Keys are compared as text, and must match the keys that
- *   earlier releases stored.
+ * - A character that the encoding supports is never escaped. Keys are compared as text, and must match the stored keys.
  * - Escapes use upper-case hex digits. `JSON.stringify` never writes such an escape for a non-ASCII character, so its
  *   output can be restored exactly.
  */
@@ -53,7 +52,7 @@ export class ServerEncoding {
     try {
       return JSON.parse(stored.slice(jsonPrefix.length)) as string
     } catch {
-      // An earlier release stored this as plain text, and it only happens to begin with the prefix.
+      // This is plain text, which only happens to begin with the prefix.
       return stored
     }
   }

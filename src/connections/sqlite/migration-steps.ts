@@ -60,14 +60,14 @@ export function sqliteVersion(database: DatabaseSyncInstance, tables: Tables): n
 const lacksPart = (database: DatabaseSyncInstance, tables: Tables): boolean =>
   [...sqliteScript(tables).matchAll(/(?:table|index) if not exists (\w+)/g)].some(([, name = '']) => !hasObject(database, name))
 
-/** Returns true if `runSqliteSteps` has work to do. Only reads. Throws if the tables are newer than this release. */
+/** Returns true if `runSqliteSteps` has work to do. Only reads. Throws if the tables are newer than this version. */
 export function lacksSteps(database: DatabaseSyncInstance, tables: Tables, where: string): boolean {
   const version = sqliteVersion(database, tables)
   refuseNewer(tables, where, version)
   return version < lastVersion(tables) || (version === 1 && lacksPart(database, tables))
 }
 
-/** The caller must be in a transaction that holds the write lock. Throws if the tables are newer than this release. */
+/** The caller must be in a transaction that holds the write lock. Throws if the tables are newer than this version. */
 export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, where: string): void {
   if (tables.fromFirstRelease !== undefined && isOfFirstRelease(database, tables)) database.exec(tables.fromFirstRelease.sql)
   const found = sqliteVersion(database, tables)

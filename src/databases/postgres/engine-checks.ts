@@ -1,6 +1,6 @@
 /**
  * Reports a server that responds like PostgreSQL, but on which Headrace's guarantees do not hold or have not been
- * tried. None of these findings prevents a start, because earlier releases started on such servers.
+ * tried. None of these findings prevents a start.
  */
 import type { Lookalike } from '../../connections/postgres/lookalikes.ts'
 import type { Row } from '../contract.ts'

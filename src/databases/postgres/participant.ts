@@ -58,7 +58,7 @@ import { readerOf } from '../sql/database-method-calls.ts'
 import { postgresReader } from './query-reader.ts'
 import { type Setting, sharedSessionSettings } from './scopes/restore-settings.ts'
 import { TriggerSummary } from './scopes/trigger-summary.ts'
-import { mentionsAddedTable, upgradeProblem, upgradeRemedy } from './system-tables/upgrade.ts'
+import { upgradeProblem, upgradeRemedy } from './system-tables/upgrade.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
 import {
   homeStepsProblem,
@@ -172,7 +172,7 @@ export class PostgresParticipant implements Participant {
     try {
       if (isShared) sharedSettings = await sharedSessionSettings(connection, this.#callDeadlineMs)
       if (!this.#isVerified || !this.systemSchema.isResolved) await this.#verifyVersion(connection)
-      if (this.systemSchema.isFirstLayout && (start.epochs?.length ?? 0) > 0) await this.#upgrade(connection)
+      if (this.systemSchema.isFirstLayout) await this.#upgrade(connection)
       // The signal may have been aborted during the calls above.
       throwIfAborted(this.name, start.signal)
     } catch (error) {
@@ -540,16 +540,14 @@ delete from headrace.headrace_branch where gid = any($1::text[]) and participant
     let schema: string | undefined
     try {
       if (!systemSchema.isResolved) await systemSchema.resolve(connection)
+      if (systemSchema.isFirstLayout) await this.#upgrade(connection)
       schema = systemSchema.schema
       return await use(connection)
     } catch (error) {
       if (!HeadraceError.is(error) || error.code !== 'tables-missing' || error.cause === undefined) throw error
-      // Either the tables have moved to another schema, or the missing table comes with an upgrade that is still
-      // pending or that another process has just run.
+      // The tables may have moved to another schema.
       await systemSchema.resolve(connection)
-      const isAdded = mentionsAddedTable(error.message)
-      if (!isAdded && systemSchema.isResolved && systemSchema.schema === schema) throw error
-      if (isAdded && systemSchema.isFirstLayout) await this.#upgrade(connection)
+      if (systemSchema.isResolved && systemSchema.schema === schema) throw error
       return await use(connection)
     } finally {
       connection.release()

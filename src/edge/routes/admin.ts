@@ -35,7 +35,6 @@ import { singleFlight } from '../../std/async/single-flight.ts'
 import type { Link } from '../../link/contract.ts'
 import { diagnose } from '../../operate/doctor/app-health-diagnostics.ts'
 import { inspectDeadLetters } from '../../operate/dead-letters/inspect.ts'
-import { forward } from '../../link/forward.ts'
 import { inspectNodes } from '../../operate/nodes/inspect.ts'
 import type { Edge } from '../edge.ts'
 import { listWatchers } from '../watch/inspect.ts'
@@ -79,7 +78,7 @@ export function addAdminRoutes(fastify: FastifyInstance, { link, edge, pluginPre
     const [{ name, dataDir }, status] = await Promise.all([link.describe(), link.operations.status()])
     return { app: name, pid: process.pid, node: process.version, dataDir, ...status }
   })
-  const { operations } = forward(() => link)
+  const { operations } = link
   const report = singleFlight(() => diagnose(operations))
   fastify.get('/doctor', () => report())
   fastify.register(followUpRoutes, { link })

@@ -112,15 +112,6 @@ test('reads no item when only the totals are requested', async () => {
   expect(read).not.toHaveBeenCalled()
 })
 
-test('lists the dead letters of an owner of an earlier release, and says what that owner cannot report', async () => {
-  const unknown = () => Promise.reject(new HeadraceError('link-broken'))
-  const { admin, send } = await failingNotes({}, { homeCounts: unknown, componentAttention: unknown })
-  await send('a', 1).outcome
-
-  expect(await admin.group('dead-letter', 0)).toMatchObject({ total: 1, isComplete: false, items: [], errors: [] })
-  expect((await admin.group('saga')).errors).toEqual([expect.stringContaining('earlier release')])
-})
-
 test("lists and drops the app's dead events", async () => {
   const emit = [{ topic: 'mail', message: 1 }]
   const buy = command('buy', { input: z.object({}), key: () => 'k', run: () => accept(null, { emit }) })

@@ -10,7 +10,6 @@ import type { FastifyPluginAsync } from 'fastify'
 import { actionsByKind, actOnAttention, listAttention } from '../../operate/attention/attention.ts'
 import type { AttentionKind, AttentionRequest } from '../../std/attention-contract.ts'
 import type { Link } from '../../link/contract.ts'
-import { forward } from '../../link/forward.ts'
 import { singleFlight } from '../../std/async/single-flight.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
@@ -21,7 +20,7 @@ const itemsMax = 1_000
 const bodyBytesMax = 1024 ** 2
 
 export const attentionRoutes: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
-  const { operations } = forward(() => link)
+  const { operations } = link
   const totals = singleFlight(() => listAttention(operations, 0))
   receiveJsonAsText(fastify, bodyBytesMax)
   fastify.get<{ Querystring: QueryParameters }>('/attention', async ({ query }) => {

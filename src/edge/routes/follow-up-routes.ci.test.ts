@@ -4,7 +4,6 @@ import { z } from 'zod'
 import { afterTest, Gates, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { accept, command, defineApp, followUp } from '../../entries/index.ts'
 import type { Link } from '../../link/contract.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
 import { adminRoutes } from './admin.ts'
 import type { FollowUpListDocument } from './follow-up-routes.ts'
 
@@ -118,21 +117,4 @@ test('names the cause of each bad parameter, refuses requests without the token,
     expect(await send(request, ''), request).toMatchObject({ status: 403, body: { code: 'admin-refused' } })
 
   expect(namesOf(await send('GET /'))).toEqual(['a'])
-})
-
-test('says so when the owner runs a release without follow-ups', async () => {
-  const followUps = () => Promise.reject(new HeadraceError('link-broken', "There is no call 'followUps'."))
-  const send = await serveAdmin({ operations: { followUps } } as unknown as Link)
-
-  expect((await send('GET /')).body).toMatchObject({ code: 'route-unknown', detail: expect.stringContaining('earlier release') as string })
-})
-
-test('pages through the follow-ups of an owner of 0.4.0, but refuses a key, which that owner would ignore', async () => {
-  const rows = [1, 2].map((number) => ({ number, input: '{}' }))
-  const followUps = async ({ after, limit }: { after: number; limit: number }) => ({ followUps: rows.slice(after, after + limit) })
-  const send = await serveAdmin({ operations: { followUps } } as unknown as Link)
-
-  expect((await send('GET /?limit=1')).body).toMatchObject({ followUps: [{ number: 1 }], more: true, next: 1 })
-  expect((await send('GET /?limit=1&after=1')).body).toMatchObject({ followUps: [{ number: 2 }], more: false, next: null })
-  expect((await send('GET /?key=k')).body).toMatchObject({ code: 'route-unknown', detail: expect.stringContaining('by key') as string })
 })

@@ -17,10 +17,8 @@
 import type { FastifyPluginAsync } from 'fastify'
 import type { Link } from '../../link/contract.ts'
 import { agendaFromMax, type FollowUpList, type FollowUpRef, type FollowUpView } from '../../link/follow-up-contract.ts'
-import { readPage } from '../../link/follow-up-pages.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { pageOf, parseWholeNumber, type QueryParameters, textOf } from './admin-parameters.ts'
-import { laterOperations } from './later-operations.ts'
 
 /** A follow-up in the form that operators receive. `input` is parsed JSON. */
 export interface FollowUpDocument extends Omit<FollowUpView, 'input'> {
@@ -29,7 +27,6 @@ export interface FollowUpDocument extends Omit<FollowUpView, 'input'> {
 
 export interface FollowUpListDocument extends Omit<FollowUpList, 'followUps'> {
   readonly followUps: readonly FollowUpDocument[]
-  readonly next: number | null
   /** True if further follow-ups match the filter, or if a partial search has not ended. */
   readonly more: boolean
 }
@@ -40,19 +37,14 @@ interface RefRequest {
 }
 
 export const followUpRoutes: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
-  const operations = laterOperations(
-    link,
-    ['followUps', 'followUp', 'cancelFollowUp', 'allowPerform', 'agenda'],
-    'does not handle follow-ups',
-  )
-  const callOperations = laterOperations(link, ['retryFollowUp', 'giveUpFollowUp'], 'cannot retry or give up a call')
+  const { operations } = link
 
   fastify.get<{ Querystring: QueryParameters }>('/follow-ups', async ({ query }): Promise<FollowUpListDocument> => {
     const [name, command, key, partial = 'false'] = ['name', 'command', 'key', 'partial'].map((parameter) => textOf(query, parameter))
     const search = { ...pageOf(query), name, command, key, isPartial: partial === 'true' }
     if (search.limit === 0) throw new HeadraceError('parameter-invalid', 'limit must be at least 1.')
     if (partial !== 'true' && partial !== 'false') throw new HeadraceError('parameter-invalid', 'partial must be true or false.')
-    const page = await readPage(search, operations.followUps)
+    const page = await operations.followUps(search)
     return { ...page, followUps: page.followUps.map(followUpDocument), more: page.next !== null }
   })
   for (const path of ['/follow-ups/:number', '/follow-ups/named']) {
@@ -62,7 +54,7 @@ export const followUpRoutes: FastifyPluginAsync<{ readonly link: Link }> = async
       done: 'cancel',
     }))
   }
-  for (const [action, act] of Object.entries({ 'retry': callOperations.retryFollowUp, 'give-up': callOperations.giveUpFollowUp }))
+  for (const [action, act] of Object.entries({ 'retry': operations.retryFollowUp, 'give-up': operations.giveUpFollowUp }))
     fastify.post<RefRequest>(`/follow-ups/:number/${action}`, async ({ params, query }) => ({
       ...followUpDocument(await act(refOf(params, query))),
       done: action,

@@ -3,7 +3,6 @@ import { expect, test } from 'vitest'
 import { afterTest } from '../../../test/support/apps.ts'
 import type { Link } from '../../link/contract.ts'
 import { ScriptApp } from '../../../test/support/owner/follow-ups/script-app.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
 import { adminRoutes } from './admin.ts'
 
 const token = 'a-token-of-some-length'
@@ -47,12 +46,4 @@ test('serves the documents of the contracts, only to operators, and names each b
   }))
     expect(await get(path), path).toMatchObject({ status: 400, body: { detail: expect.stringContaining(words) as string } })
   for (const path of [...paths, outcomePath]) expect((await get(path, '')).status).toBe(403)
-})
-
-test('says so when the owner runs an earlier release', async () => {
-  const lacking = (name: string) => [name, () => Promise.reject(new HeadraceError('link-broken', `There is no call '${name}'.`))]
-  const operations = Object.fromEntries(['latestCommands', 'commandStory', 'activity', 'agenda'].map(lacking)) as unknown
-  const get = await serveAdmin({ operations } as Link)
-
-  for (const path of paths) expect((await get(path)).body).toMatchObject({ detail: expect.stringContaining('earlier release') as string })
 })

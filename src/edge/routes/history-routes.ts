@@ -12,12 +12,10 @@ import type { Link } from '../../link/contract.ts'
 import type { CommandStatus } from '../../link/history-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { pageOf, parseWholeNumber, type QueryParameters, textOf } from './admin-parameters.ts'
-import { laterOperations } from './later-operations.ts'
 import { missingOutcomeError } from './outcomes.ts'
 
 export const historyRoutes: FastifyPluginAsync<{ readonly link: Link }> = async (fastify, { link }) => {
-  const operations = laterOperations(link, ['latestCommands', 'commandStory', 'activity'], 'does not show its commands or its activity')
-  const { rejectedFollowUps } = laterOperations(link, ['rejectedFollowUps'], 'does not list rejected follow-ups')
+  const { operations } = link
 
   fastify.get<{ Querystring: QueryParameters }>('/commands', async ({ query }) =>
     operations.latestCommands({
@@ -27,7 +25,7 @@ export const historyRoutes: FastifyPluginAsync<{ readonly link: Link }> = async 
     }),
   )
   fastify.get<{ Querystring: QueryParameters }>('/commands/rejected-follow-ups', async ({ query }) =>
-    rejectedFollowUps({ ...filterOf(query), code: textOf(query, 'code') }),
+    operations.rejectedFollowUps({ ...filterOf(query), code: textOf(query, 'code') }),
   )
   fastify.get<{ Querystring: QueryParameters }>('/commands/story', async ({ query }) => operations.commandStory(requiredText(query, 'ref')))
   fastify.get<{ Querystring: QueryParameters }>('/commands/outcome', async ({ query }, reply) => {

@@ -59,8 +59,7 @@ export class OwnerReadiness {
 
   #request(): Promise<Readiness> {
     if (this.#pending !== null) return this.#pending.result
-    const { operations } = this.#link
-    const pending = { startedAt: performance.now(), result: operations.readiness?.() ?? operations.status() }
+    const pending = { startedAt: performance.now(), result: this.#link.operations.readiness() }
     const onSettled = (last: Readiness | null): void => {
       if (this.#pending === pending) this.#pending = null
       if (this.#probe !== null && !this.#lifetime.isClosed) this.#last = last

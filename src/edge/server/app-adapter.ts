@@ -45,7 +45,7 @@ function wrapAppObject(app: App, log: Logger): ServedApp {
       readiness: () => app.status(),
       metrics: async () => {
         // Health metrics are unavailable until the app has started.
-        const health = forwarded.operations.vitals?.().catch(() => undefined)
+        const health = forwarded.operations.vitals().catch(() => undefined)
         return metrics.collectJson(app.status(), health)
       },
       openapi: async (prefix) => JSON.stringify(describeApp(definition, prefix)),

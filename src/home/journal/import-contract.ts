@@ -6,7 +6,8 @@ import type { Journal } from './journal.ts'
 export interface JournalImport {
   readonly journal: Journal
   readonly options: HomeOptions
-  readonly outcomesMax: number
+  /** Imported outcomes are kept for a full retention period, so as many new ones must also fit. Throws 'option-invalid'. */
+  refuseIfFull(): void
   /**
    * Call this if home has already imported the journal. Throws 'data-diverged' if the journal is in the 'open' state.
    * The import closed the original, so an open journal is a restored copy that may have newer data.

@@ -6,14 +6,13 @@
  */
 import type { ParticipantHandle } from '../../databases/participant-contract.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
-import { HeadraceError } from '../../std/errors/errors.ts'
 import { refuseOtherQueue } from '../command-queue-check.ts'
 import { homeServerOf } from '../file-locations.ts'
 import { readExistingHome, removeUnusedHome } from '../move/existing-home.ts'
 import { type HomeContents, writeHome } from '../move/postgres-writer.ts'
 import { prepareHomeDatabase, refuseOtherHome } from '../postgres/start.ts'
 import { closeWithTimeout, retryWhileUnavailable } from '../servers/recovery.ts'
-import type { JournalImport, ImportTarget } from './import-contract.ts'
+import type { ImportTarget } from './import-contract.ts'
 import type { Journal } from './journal.ts'
 
 export const importIntoPostgres: ImportTarget = async (journalImport) => {
@@ -29,7 +28,7 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
       return name
     }
     refuseOtherQueue(journal.file.path, journal.queue, options.queue)
-    refuseIfFull(journalImport)
+    journalImport.refuseIfFull()
     // A node without the journal may have started first. The other servers have refused it, after it had created its home.
     if (existing?.isUsed === false) await removeUnusedHome(participant, existing, options)
     const decisions = await journalImport.finishServers()
@@ -41,17 +40,6 @@ export const importIntoPostgres: ImportTarget = async (journalImport) => {
   } finally {
     await closeWithTimeout(participant)
   }
-}
-
-/** Imported outcomes are kept for a full retention period, so as many new ones must also fit. Throws 'option-invalid'. */
-function refuseIfFull({ journal, outcomesMax }: JournalImport): void {
-  const { outcomes } = journal.counts
-  if (outcomes * 2 <= outcomesMax) return
-  throw new HeadraceError(
-    'option-invalid',
-    `outcomesMax is ${outcomesMax}, and ${journal.file.path} has ${outcomes} outcomes. This version refuses commands once outcomesMax is reached. Remove the option, or raise it to at least ${outcomes * 2}. Nothing was changed.`,
-    { details: { option: 'outcomesMax' } },
-  )
 }
 
 function contentsOf(journal: Journal): Omit<HomeContents, 'decisions'> {

@@ -19,7 +19,7 @@ import { insertMarker, type FileMarker, updateMarker } from '../sqlite/last-batc
 import { writeClaim, writeLocations } from '../sqlite/database-locations.ts'
 import { Records } from '../sqlite/records/records.ts'
 import { finishReplacement } from '../sqlite/backup/atomic-replace.ts'
-import { journalNoteOf, noteOf, outcomesMaxNote } from '../servers/recovery.ts'
+import { journalNoteOf, noteOf } from '../servers/recovery.ts'
 import type { JournalImport, ImportTarget } from './import-contract.ts'
 import { filesBehind, redoFiles } from './redo.ts'
 import { homeTables } from '../sqlite/tables.ts'
@@ -57,6 +57,7 @@ async function importIntoNewHome(journalImport: JournalImport, home: AppFile, ot
   const { journal, options } = journalImport
   const { identity, epoch, position, queue } = journal
   refuseOtherQueue(journal.file.path, queue, options.queue)
+  journalImport.refuseIfFull()
   await redoFiles(journal, [home, ...others])
   const decisions = await journalImport.finishServers()
   // Replace any existing home. It has never accepted a command, so it is only a leftover from an earlier start attempt.
@@ -143,9 +144,8 @@ async function mergeIntoHome(journalImport: JournalImport, home: AppFile, others
   return true
 }
 
-function writeNotes({ journal, options, outcomesMax }: JournalImport, home: AppFile, { decisions }: Records): void {
-  decisions.forget([outcomesMaxNote])
-  for (const note of [noteOf(journalNoteOf(journal.identity), []), noteOf(outcomesMaxNote, [String(outcomesMax)])]) decisions.insert(note)
+function writeNotes({ journal, options }: JournalImport, home: AppFile, { decisions }: Records): void {
+  decisions.insert(noteOf(journalNoteOf(journal.identity), []))
   writeClaim(home, options.app)
 }
 

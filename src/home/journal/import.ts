@@ -63,7 +63,15 @@ function createImport(journal: Journal, options: HomeOptions, outcomesMax: numbe
     refuseIfStopped,
     journal,
     options,
-    outcomesMax,
+    refuseIfFull() {
+      const { outcomes } = journal.counts
+      if (outcomes * 2 <= outcomesMax) return
+      throw new HeadraceError(
+        'option-invalid',
+        `outcomesMax is ${outcomesMax}, and ${journal.file.path} has ${outcomes} outcomes. This version refuses commands once outcomesMax is reached. Remove the option, or raise it to at least ${outcomes * 2}. Nothing was changed.`,
+        { details: { option: 'outcomesMax' } },
+      )
+    },
     refuseIfRestored(home) {
       if (journal.state !== 'open') return
       throw new HeadraceError(

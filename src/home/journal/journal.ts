@@ -170,9 +170,9 @@ export class Journal {
       .all() as Omit<BlockedKey, 'parked'>[]
   }
 
-  deadLetters(after = 0, limit = -1): Generator<DeadLetter[]> {
+  deadLetters(): Generator<DeadLetter[]> {
     return this.#pages(
-      `${selectDeadLetters} where position > ${Number(after)} order by position limit ${Number(limit)}`,
+      `${selectDeadLetters} order by position`,
       ({ code, message, diedAt, blocks, ...row }: DeadLetterRow) => ({
         ...this.#commandOf(row),
         code,
@@ -186,16 +186,6 @@ export class Journal {
 
   events(): Generator<StoredEvent[]> {
     return this.#pages('select topic, key, id, headers, body, at from event order by n', (row: StoredEvent) => ({ ...row }), 'body')
-  }
-
-  /** Scans all outcomes, so use it only for a single lookup by an operator. */
-  outcome(id: string): StoredOutcome | null {
-    const row = this.file.statement(`${selectOutcomes} where id = ?`).get(id) as WithChecksum<StoredOutcome> | undefined
-    return row === undefined ? null : this.#outcomeOf(row)
-  }
-
-  waiting(id: string): number | null {
-    return (this.file.statement('select min(position) as position from entry where id = ?').get(id) as { position: number | null }).position
   }
 
   /** This log is named 'journal', because the gids refer to it by that name. To change it, the file must be open for writing. */

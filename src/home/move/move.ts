@@ -4,7 +4,7 @@
  *   1 Lock the file, so that no node is running or can start.
  *   2 Resolve the prepared branches on the servers, according to the file's decisions.
  *   3 Claim the database that becomes home, and write the file's contents to it in one transaction.
- *   4 Mark the file as 'closed'. From then on, every release refuses the file.
+ *   4 Mark the file as 'closed'. From then on, a node refuses the file.
  *   5 Raise the epoch on the other servers, so that they refuse every copy of the file.
  *   6 Commit the transaction. This is the commit point of the move.
  *   7 Mark the file as 'moved'.

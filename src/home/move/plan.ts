@@ -92,7 +92,7 @@ async function readClaims(options: HomeOptions): Promise<Claim[]> {
 
 function isOurs(file: HomeSummary, claims: readonly Claim[], home: ExistingHome | null, options: MoveOptions): boolean {
   const hasRunApp = file.claims.includes(claimGidOf(options.app))
-  // A home that version 0.2.0 wrote does not record its app.
+  // A stored home may not record its app.
   const mayBeOurs = hasRunApp || file.claims.length === 0
   // Another app may use the same databases, so a claim under another name counts only if the file does not tell otherwise.
   if (claims.some(({ gid, owner }) => owner === deploymentOf(file.identity) && (mayBeOurs || gid === claimGidOf(options.app)))) return true

@@ -76,14 +76,6 @@ export const clusterState = (): PipelineStatement =>
   extract(epoch from clock_timestamp() - known.beat_at) * 1000 as silent_ms
 from (select 1) as always left join headrace.headrace_home as home on home.one left join headrace.headrace_node as known on true`)
 
-/** Returns a row if the node table is part of a logical replication subscription. The table must contain this node's row. */
-export const subscribed = (): PipelineStatement =>
-  query('select 1 from pg_subscription_rel where srrelid in (select tableoid from headrace.headrace_node)')
-
-/** Returns a row if this database has any enabled subscription. The query avoids `pg_subscription.oid`, which some roles may not read. */
-export const subscribing = (): PipelineStatement =>
-  query('select 1 from pg_subscription join pg_database on pg_database.oid = subdbid where subenabled and datname = current_database()')
-
 /** Applies the limits of the server, the database and the role. Every role can count sessions, even without their details. */
 export const connectionsLeft = (): PipelineStatement =>
   query(`select least(
@@ -98,7 +90,7 @@ const holdName = '(hold)'
 /** A hold ends by itself if it is not renewed for this long. */
 export const holdMsMax = 4_000
 
-/** Starts or renews the hold. Earlier releases take the row for a node that cannot become the owner. */
+/** Starts or renews the hold. The row is not a node, and `clusterStateIn` leaves it out. */
 export const renewHold = (): PipelineStatement =>
   query(
     `insert into headrace.headrace_node (name, life, joined, beat, beat_at, draining, about) values ($1, '', 0, 1, clock_timestamp(), true, $2)
@@ -116,9 +108,11 @@ export const liveNodes = (ms: number): PipelineStatement =>
     ms,
   )
 
+const isNodeRow = ({ name }: Row): boolean => name !== null && name !== holdName
+
 export function clusterStateIn(rows: readonly Row[]): ClusterState {
   const [first = {}] = rows
-  const nodeRows = rows.filter(({ name }) => name !== null && name !== holdName)
+  const nodeRows = rows.filter(isNodeRow)
   const isHeld = rows.some((row) => row['name'] === holdName && Math.abs(Number(row['silent_ms'])) < holdMsMax)
   const ownerRow = nodeRows.find(({ name }) => name === first['node'])
   return {
@@ -130,6 +124,13 @@ export function clusterStateIn(rows: readonly Row[]): ClusterState {
     ...(isHeld && { isHeld }),
   }
 }
+
+/** Returns the nodes that run another version of Headrace, each with the time since its last heartbeat. */
+export const otherVersionsIn = (rows: readonly Row[], version: string): { node: NodeRow; silentMs: number }[] =>
+  rows
+    .filter(isNodeRow)
+    .map((row) => ({ node: nodeIn(row), silentMs: Math.abs(Number(row['silent_ms'])) }))
+    .filter(({ node }) => node.about.version !== version)
 
 function ownershipIn(home: Row, ownerRow: Row | undefined): Ownership {
   const pooled = ownerRow !== undefined && nodeInfoIn(ownerRow).pooled
@@ -145,9 +146,7 @@ function ownershipIn(home: Row, ownerRow: Row | undefined): Ownership {
   }
 }
 
-/** Nodes of older versions omit `fit`, so it defaults to true. */
-export const nodeInfoIn = (row: Row): StoredNodeInfo =>
-  Object.assign({ fit: true }, JSON.parse(String(row['about'])) as Omit<StoredNodeInfo, 'fit'>)
+export const nodeInfoIn = (row: Row): StoredNodeInfo => JSON.parse(String(row['about'])) as StoredNodeInfo
 
 function nodeIn(row: Row): NodeRow {
   const { pooled: _, ...info } = nodeInfoIn(row)
@@ -189,7 +188,7 @@ export function nextOwnerName({ ownership: before, server, batch }: ClusterState
   return [name, before?.closed === true ? before.term : '-', ...all.map((each) => `${each.server}@${each.batch}`)].join(' ')
 }
 
-/** Returns the takeovers that the owner's name lists, newest first. There are none after a takeover by version 0.2.0. */
+/** Returns the takeovers that the owner's name lists, newest first. A stored name may list none. */
 export function takeoversOf(ownership: Ownership | null): ServerBatch[] {
   return (ownership?.owner.split(' ').slice(2) ?? []).map((each) => {
     const [server = '', batch] = each.split('@')

@@ -10,12 +10,12 @@ import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import type { Home, HomeOptions } from '../contract.ts'
 import { entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'
 import { codeOf } from '../../../test/support/assertions.ts'
-import type { NodeInfo, SharedHome } from '../cluster-contract.ts'
+import { nodeInfo as about } from '../../../test/support/cluster/node-info.ts'
+import type { SharedHome } from '../cluster-contract.ts'
 import { shareHome } from '../open.ts'
 import { invalidatedSince } from './cluster-statements.ts'
 
 const missing = serverMissing('postgres')
-const about: NodeInfo = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
 
 /** Creates a migrated home that has no owner yet, and returns its options. */
 async function newHome(url?: string): Promise<HomeOptions> {

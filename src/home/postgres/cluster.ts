@@ -14,11 +14,11 @@ import { randomUUID } from 'node:crypto'
 import type { Row } from '../../databases/contract.ts'
 import { type ParticipantHandle, preventsStart } from '../../databases/participant-contract.ts'
 import type { PostgresConnection } from '../../connections/postgres/connection.ts'
-import { sqlState } from '../../connections/postgres/errors.ts'
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { PostgresParticipant } from '../../databases/postgres/participant.ts'
 import { inHomeSchema } from '../../databases/postgres/system-tables/system-schema.ts'
 import { pause } from '../../std/async/backoff.ts'
+import { notify } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
@@ -40,15 +40,19 @@ import { withServers } from '../servers/with-servers.ts'
 import { lostBatchesError } from './fenced-writer.ts'
 import type { PostgresHome } from './home.ts'
 import { LostBatchDetector } from './lost-batch-detector.ts'
+import { otherVersionError, withoutOtherVersions } from './other-versions.ts'
 import * as sql from './cluster-statements.ts'
 import { prepareHomeDatabase, openPostgresHome, refuseOtherHome, type Takeover } from './start.ts'
 
 /** One connection is for heartbeats, and the other is for concurrent queries. */
 const connectionsMax = 2
-/** A node with the same name counts as dead after `silentMsMin` without a heartbeat. A joining node waits up to `nameMsMax`. */
+/**
+ * A node with the same name or another version counts as dead after `silentMsMin` without a heartbeat. A joining node
+ * waits up to `joinMsMax` for that.
+ */
 const silentMsMin = 2_000
-const nameMsMax = 4_000
-const namePauseMs = 200
+const joinMsMax = 4_000
+const joinPauseMs = 200
 const heartbeatTimeoutMs = 2_000
 /** If deregistering at shutdown fails, the other nodes soon notice the missing heartbeats. */
 const leaveMsMax = 500
@@ -121,6 +125,8 @@ class PostgresCluster implements SharedHome {
   readonly #identity: NodeIdentity
   readonly #lossDetector: LostBatchDetector
   readonly #lifetime = new Lifetime(homeClosedError)
+  /** The names of the nodes of other versions that the log has reported. */
+  readonly #reportedNodes = new Set<string>()
   #connection: PostgresConnection
   /** Resolves when a lost or read-only heartbeat session has been replaced. Null if no reconnect is in progress. */
   #renewing: Promise<void> | null = null
@@ -157,11 +163,15 @@ class PostgresCluster implements SharedHome {
     const startedAt = performance.now()
     const { name, life: incarnation } = this.#identity
     for (;;) {
-      const [entered = []] = await this.#queryInSession(sql.upsertNode(name, incarnation, this.#toStoredInfo(info), silentMsMin))
-      if (entered.length > 0) return
-      if (performance.now() - startedAt > nameMsMax)
-        throw new HeadraceError('node-name-taken', `Another node named '${name}' is running on this home. Give this node a different name.`)
-      await pause(namePauseMs, this.#lifetime.signal)
+      const [stateRows = []] = await this.#queryInSession(sql.clusterState())
+      const [other] = await this.#liveNodesOfOtherVersions(stateRows, info.version)
+      if (other === undefined) {
+        const [entered = []] = await this.#queryInSession(sql.upsertNode(name, incarnation, this.#toStoredInfo(info), silentMsMin))
+        if (entered.length > 0) return
+      }
+      if (performance.now() - startedAt > joinMsMax)
+        throw other === undefined ? nameTakenError(name) : otherVersionError(other, info.version)
+      await pause(joinPauseMs, this.#lifetime.signal)
     }
   }
 
@@ -176,7 +186,9 @@ class PostgresCluster implements SharedHome {
         sql.clusterState(),
       )
       if (this.#owner !== null && !this.#holdsLock) await this.#acquireOwnerLock(this.#owner)
-      const state = await this.#withSubscription(sql.clusterStateIn(stateRows))
+      const others = await this.#liveNodesOfOtherVersions(stateRows, info.version)
+      for (const other of others) this.#warnOnce(other, info.version)
+      const state = withoutOtherVersions(sql.clusterStateIn(stateRows), others, info.version)
       if (present.length === 0 || state.ownership === null) await this.#refuseHiddenRows()
       observe(state)
       if (present.length === 0) await this.join(info)
@@ -277,21 +289,20 @@ class PostgresCluster implements SharedHome {
     })
   }
 
-  async #withSubscription(state: ClusterState): Promise<ClusterState> {
-    if (state.nodes.every(({ about: info }) => info.challenge !== undefined)) return state
-    const isSubscriber = (await this.#hasRow(sql.subscribed())) === true && (await this.#hasRow(sql.subscribing())) !== false
-    return { ...state, isSubscriber }
+  /** Also removes the dead nodes of other versions from home, because the cluster state leaves them out. */
+  async #liveNodesOfOtherVersions(stateRows: readonly Row[], version: string): Promise<NodeRow[]> {
+    const live: NodeRow[] = []
+    for (const { node, silentMs } of sql.otherVersionsIn(stateRows, version)) {
+      if (silentMs > silentMsMin) await this.#queryInSession(sql.removeNode(node.name, node.beat))
+      else live.push(node)
+    }
+    return live
   }
 
-  /** Returns null if this role is not allowed to read the system catalog that the statement queries. */
-  async #hasRow(part: PipelineStatement): Promise<boolean | null> {
-    try {
-      const [found = []] = await this.#queryInSession(part)
-      return found.length > 0
-    } catch (error) {
-      if (HeadraceError.is(error) && sqlState(error.cause) === '42501') return null
-      throw error
-    }
+  #warnOnce(other: NodeRow, version: string): void {
+    if (this.#reportedNodes.has(other.name)) return
+    this.#reportedNodes.add(other.name)
+    notify(this.#options.app, 'warn', otherVersionError(other, version).message)
   }
 
   #toStoredInfo(info: NodeInfo): sql.StoredNodeInfo {
@@ -368,6 +379,9 @@ class PostgresCluster implements SharedHome {
     this.#holdsLock = results[1]?.rows[0]?.['held'] === true
   }
 }
+
+const nameTakenError = (name: string): HeadraceError =>
+  new HeadraceError('node-name-taken', `Another node named '${name}' is running on this home. Give this node a different name.`)
 
 /** Throws 'home-taken' if another node took over first, or if the owner that was presumed dead has sent another heartbeat. */
 function refuseChanged(

@@ -5,6 +5,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { describe, expect, it, onTestFinished } from 'vitest'
+import { nodeInfo } from '../../../test/support/cluster/node-info.ts'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { postgres } from '../../databases/postgres/database.ts'
@@ -93,9 +94,8 @@ describe.skipIf(missing !== null)(`a commit that the server has received only in
     }
     const node = (await shareHome(options, { name: 'b', life: 'b' })) as SharedHome
     onTestFinished(() => node.close())
-    const about = { host: '127.0.0.1', port: 1, url: null, version: '0', commands: [], seen: 0, fit: true }
-    await node.join(about)
-    await opened(node.open(options, await node.heartbeat(about)))
+    await node.join(nodeInfo)
+    await opened(node.open(options, await node.heartbeat(nodeInfo)))
     expect(await at.items('left')).toEqual([])
     void home.close()
   })

@@ -41,7 +41,7 @@ export function settleLayout(
 /** A wrong configuration, or a race with another node, ends the whole step. Any other error makes only its shard unavailable. */
 const concernsAllShards = (error: unknown): boolean =>
   HeadraceError.is(error) &&
-  ['partitions-differ', 'database-claimed', 'tables-missing', 'node-name-taken', 'home-taken'].includes(error.code)
+  ['partitions-differ', 'database-claimed', 'tables-missing', 'node-name-taken', 'node-version-differs', 'home-taken'].includes(error.code)
 
 /** Returns the results of the databases on which a step of the start has succeeded. Throws if there are none. */
 export async function withoutUnusable<T>(steps: readonly Promise<T>[]): Promise<T[]> {

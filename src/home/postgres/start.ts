@@ -87,7 +87,7 @@ export async function prepareHomeDatabase(
 }
 
 /**
- * Returns the app name that a sealed home records. Every release refuses the home of another app, and quotes the name.
+ * Returns the app name that a sealed home records. A node without partitions refuses the home by this name.
  * The text is stored, so it must never change.
  */
 export const sealedAppName = (app: string): string => `${app} (sealed: the app has partitions, which need a later release)`

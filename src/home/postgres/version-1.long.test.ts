@@ -13,12 +13,6 @@ import { type DatabaseStore, opened, store } from '../../../test/support/home/po
 const missing = serverMissing('postgres')
 const version = async (at: DatabaseStore) => Number((await at.sql('select max(value) as value from headrace.headrace_meta'))[0]?.['value'])
 
-/** Takes over home as a node of release 0.2.0 does, which checks the version of the tables before every takeover. */
-async function olderTakes(at: DatabaseStore): Promise<void> {
-  expect(await at.sql("select value::int from headrace.headrace_meta where name = 'tables'")).toEqual([{ value: 1 }])
-  await at.sql(`update headrace.headrace_home set owner = '${randomUUID()}', epoch = epoch + 1`)
-}
-
 /**
  * Creates a home of version 1, with outcomes 1 to 3 in an older table and outcomes 4 to 6 in the current table.
  * Commands 1 and 4 are dead letters.
@@ -67,16 +61,6 @@ describe.skipIf(missing !== null)(`a home of version 1${skipSuffix(missing)}`, (
       before = older
     }
     expect(pages).toEqual([[7], [6, 5, 4], [3, 2, 1]])
-  })
-
-  it('can be taken over by older nodes after the migration, until a newer node has owned it', async () => {
-    const at = await ofVersion1()
-    const participant = await postgres('left', { url: at.url }).connect()
-    await participant.migrate()
-    await participant.close()
-    await olderTakes(at)
-    await (await at.open()).close()
-    await expect(olderTakes(at)).rejects.toThrow('headrace_home_needs_newer_headrace')
   })
 
   it('is not upgraded by a different app', async () => {

@@ -1,11 +1,11 @@
-/** Tests the upgrade of a home in PostgreSQL from version 3 of the tables, as created by release 0.3.0, and the way back. */
+/** Tests the upgrade of a home in PostgreSQL from version 3 of the tables, as created by release 0.3.0. */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { postgres } from '../../databases/postgres/database.ts'
 import { allPrivileges } from '../../databases/postgres/system-tables/tables.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
-import { changesOf, firstPage, followUpOf } from '../../../test/support/home/harness.ts'
+import { changesOf, followUpOf } from '../../../test/support/home/harness.ts'
 import { opened, store } from '../../../test/support/home/postgres/homes.ts'
 
 const missing = serverMissing('postgres')
@@ -32,24 +32,5 @@ describe.skipIf(missing !== null)(`a home of version 3${skipSuffix(missing)}`, (
     const { followUps } = await opened(at.openWith({}, { url }))
     await followUps.change(changesOf({ deleteNames: ['a'], insert: [followUpOf(1)], allowsPerform: true }), 1)
     expect(await followUps.summary()).toMatchObject({ groups: [{ count: 1 }], location: 'original' })
-  })
-
-  it('can still be taken over by a node of 0.3.0 after the upgrade, and keeps its follow-ups for the next newer owner', async () => {
-    const at = await store()
-    const first = await at.open()
-    const insert = [followUpOf(1), followUpOf(2, { due: 5, name: 'a' })]
-    await first.followUps.change(changesOf({ insert, schedules: 'kept', allowsPerform: true }), 2)
-    await first.close()
-
-    // A node of 0.3.0 checks only this version at startup. It then writes these columns, and assigns the next positions.
-    expect(await at.sql("select value::int from headrace.headrace_meta where name = 'tables'")).toEqual([{ value: 1 }])
-    const older = randomUUID()
-    const taken = await at.sql(`update headrace.headrace_home set owner = '${older}', newer_owner = '${older}', epoch = epoch + 1,
-      batch = batch + 1, position = position + 1 returning position::int`)
-    expect(taken).toEqual([{ position: 3 }])
-
-    const { followUps } = await opened(at.open())
-    expect((await followUps.due(firstPage)).rows).toEqual(insert)
-    expect(await followUps.summary()).toMatchObject({ schedules: 'kept', location: 'original' })
   })
 })

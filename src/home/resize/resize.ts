@@ -92,7 +92,7 @@ async function checkUnpartitioned(root: PostgresParticipant): Promise<void> {
   const stuck = nodes.find((node) => nodeInfoIn(node).followsPartitions !== true)
   if (stuck !== undefined)
     throw refusal(
-      `The node '${stuck['name']}' could not go on with partitions. Run it with headrace start, this release, and a partitionBy for every command. Or stop it.`,
+      `The node '${stuck['name']}' could not go on with partitions. Run it with headrace start, this version of Headrace, and a partitionBy for every command. Or stop it.`,
     )
 }
 

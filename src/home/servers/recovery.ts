@@ -38,9 +38,6 @@ export const claimsMax = 1_000
 /** Names the row among the decisions which records that a home has imported the 0.1.0 journal with this identity. */
 export const journalNoteOf = (identity: string): string => `journal_${deploymentOf(identity)}`
 
-/** Names the row that records the app's `outcomesMax` at the time when the journal was imported. */
-export const outcomesMaxNote = 'journal_outcomes_max'
-
 /** Creates a row that stores `values` under a name in the table of decisions. The row does not belong to a transaction. */
 export const noteOf = (gid: string, values: readonly string[]): Decision => ({
   gid,

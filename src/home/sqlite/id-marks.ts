@@ -17,8 +17,8 @@ import type { AppFile } from './app-file.ts'
 import { setLastWrite } from './last-write.ts'
 
 /**
- * Runs at every start, and not as a migration step. Earlier releases ignore the table, so it needs no new version that
- * would lock them out. A mark is text, because it may exceed the range of an integer.
+ * Runs at every start, and not as a migration step, so a home of any version may lack the table.
+ * A mark is text, because it may exceed the range of an integer.
  */
 export const createIdMarksSql = `create table if not exists headrace_next_id (
   table_name text not null,

@@ -56,8 +56,8 @@ function crcOf({ home, name, epoch, batch, moved, position, openMs, open, tried,
 }
 
 /**
- * The formats of a home that is moving to PostgreSQL, or has moved there (../move/move.ts). Earlier releases take them
- * for versions that they do not know, and refuse the file.
+ * The formats of a home that is moving to PostgreSQL, or has moved there (../move/move.ts). A node refuses
+ * a file that has one of them.
  */
 const moveFormats = { closed: `${markerSignature}7001`, moved: `${markerSignature}7002` } as const
 export type MoveState = keyof typeof moveFormats

@@ -6,7 +6,7 @@ import { openToRead } from '../../connections/sqlite/file.ts'
 import { DecisionTable } from '../../databases/sqlite/system-tables/decision-table.ts'
 import { claimPrefix } from '../../databases/sql/ownership-claim-key.ts'
 import type { HomeSpace } from '../contract.ts'
-import { claimsMax, outcomesMaxNote } from '../servers/recovery.ts'
+import { claimsMax } from '../servers/recovery.ts'
 import { checkIntegrity } from './integrity-check.ts'
 import { AppFile } from './app-file.ts'
 import { journalMarkers, type MoveState, moveStateOf, readMarker } from './last-batch-marker.ts'
@@ -76,8 +76,6 @@ export interface HomeSummary {
   readonly databases: readonly string[]
   /** The names of the claims of the apps that have started on this home, one per app name. */
   readonly claims: readonly string[]
-  /** The app's `outcomesMax` from the time when home imported the app's journal. Null if no journal was imported. */
-  readonly firstOutcomesMax: number | null
   /** Set if the home is moving to PostgreSQL, or has moved there. */
   readonly move?: MoveState | null
   /** The number of partitions of the app, if the home is one of them. */
@@ -92,17 +90,14 @@ export function readHomeSummary(path: string, mayMove = false): HomeSummary | nu
   return tryRead(path, (database) => {
     const marker = readMarker(database, path, mayMove)
     if (marker === null) return null
-    if (marker.position === null)
-      return { identity: marker.home, isHome: false, isUsed: false, databases: [], claims: [], firstOutcomesMax: null }
+    if (marker.position === null) return { identity: marker.home, isHome: false, isUsed: false, databases: [], claims: [] }
     const notes = new DecisionTable({ statement: (text) => database.prepare(text) })
-    const [outcomesMax] = notes.find(outcomesMaxNote)?.participants ?? []
     return {
       identity: marker.home,
       isHome: true,
       isUsed: marker.position > 0,
       databases: readLocations(database).flatMap(({ name, file }) => (file === basename(path) ? [] : [name])),
       claims: notes.list(claimPrefix, claimsMax).map(({ gid }) => gid),
-      firstOutcomesMax: outcomesMax === undefined ? null : Number(outcomesMax),
       move: moveStateOf(database),
       partitions: partitionCountIn(database),
     }

@@ -53,7 +53,7 @@ export interface SqliteHomeOptions extends Pick<HomeOptions, 'outcomeRetentionMs
    *
    * Opening a copy does not change the database locations that home has stored. The copy continues with batch numbers
    * that differ from the original's, and no command ids are looked up in it. Its tables are not migrated, so that the
-   * copy can be used to return to an earlier release.
+   * copy has the format of the original.
    */
   readonly servers: readonly string[] | null
 }

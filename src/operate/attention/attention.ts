@@ -22,9 +22,7 @@ import { componentKinds, componentOperations, listComponents } from './component
 import type { ListedDeadLetter, Operations } from '../../link/contract.ts'
 import { inspectDeadLetters, callerIdOf } from '../dead-letters/inspect.ts'
 import { RedriveRun } from '../dead-letters/redrive-run.ts'
-import { isUnknownCall, runProbe } from '../../link/doctor-report-contract.ts'
-
-type Node = Required<Operations>
+import { runProbe } from '../../link/doctor-report-contract.ts'
 
 export const actionsByKind: Readonly<Record<AttentionKind, readonly AttentionAction[]>> = {
   'dead-letter': ['redrive', 'drop'],
@@ -48,22 +46,20 @@ const actMsMax = 10_000
 const outOfTime = 'The request ran out of time before it reached this item. Send it again.'
 
 /** Returns one group for each kind, with at most `limit` items each. Never rejects. */
-export async function listAttention(node: Node, limit: number): Promise<AttentionGroup[]> {
-  // An owner of an earlier release does not count. Its items are listed instead, to find out whether there are any.
-  const counts = node.homeCounts().catch((error: unknown) => (isUnknownCall(error) ? null : Promise.reject(error)))
+export async function listAttention(node: Operations, limit: number): Promise<AttentionGroup[]> {
+  const counts = node.homeCounts()
   const fromOwner = async (
     kind: AttentionKind,
     counted: 'dead' | 'heldKeys' | 'deadEvents',
     list: (limit: number) => Promise<AttentionItem[]>,
   ): Promise<AttentionGroup> => {
     const read = await runProbe(async () => {
-      const count = (await counts)?.[counted]
-      const wanted = count === undefined ? Math.max(1, limit) : Math.min(count, limit)
-      const items = wanted === 0 ? [] : await list(wanted)
-      return { total: count ?? items.length, isComplete: count !== undefined || items.length === 0, items: items.slice(0, limit) }
+      const total = (await counts)[counted]
+      const wanted = Math.min(total, limit)
+      return { total, items: wanted === 0 ? [] : await list(wanted) }
     }, readMsMax)
-    if ('answer' in read) return { kind, ...read.answer, errors: [] }
-    return { kind, total: 0, isComplete: false, items: [], errors: [`The owner did not report. ${reasonOf(read.error, read.reason)}`] }
+    if ('answer' in read) return { kind, ...read.answer, isComplete: true, errors: [] }
+    return { kind, total: 0, isComplete: false, items: [], errors: [`The owner did not report. ${read.reason}`] }
   }
   const [components, ...groups] = await Promise.all([
     listComponents(node, limit),
@@ -84,11 +80,8 @@ export async function listAttention(node: Node, limit: number): Promise<Attentio
   return groups
 }
 
-const reasonOf = (error: unknown, reason = errorMessage(error)): string =>
-  isUnknownCall(error) ? 'The owner runs an earlier release of Headrace, which lacks this operation. Use headrace dlq.' : reason
-
 /** Passes the oldest dead letters to `visit`, until it returns false or a limit is reached. */
-async function visitDeadLetters(node: Node, limit: number, visit: (deadLetter: DeadLetter) => boolean): Promise<void> {
+async function visitDeadLetters(node: Operations, limit: number, visit: (deadLetter: DeadLetter) => boolean): Promise<void> {
   const until = performance.now() + pagingMsMax
   for (let after = 0, left = limit; left > 0 && performance.now() < until;) {
     const page = await node.deadLetters({ after, limit: Math.min(left, pageMax), bytesMax: pageBytesMax })
@@ -101,7 +94,7 @@ async function visitDeadLetters(node: Node, limit: number, visit: (deadLetter: D
   }
 }
 
-async function listDeadLetters(node: Node, limit: number): Promise<AttentionItem[]> {
+async function listDeadLetters(node: Operations, limit: number): Promise<AttentionItem[]> {
   const items: AttentionItem[] = []
   await visitDeadLetters(node, limit, (deadLetter) => items.push(deadLetterItem(deadLetter)) < limit)
   return items
@@ -134,7 +127,7 @@ function deadLetterItem(deadLetter: DeadLetter): AttentionItem {
 }
 
 /** Lists the keys that a dead letter blocks. A key that waits for its automatic retry needs no operator. */
-async function listBlockedKeys(node: Node, limit: number): Promise<AttentionItem[]> {
+async function listBlockedKeys(node: Operations, limit: number): Promise<AttentionItem[]> {
   const held = (await node.blockedKeys()).filter(({ retryAt }) => retryAt === null).slice(0, limit)
   const unexplained = new Set(held.map(({ key }) => key))
   const letters = new Map<string, AttentionItem>()
@@ -190,12 +183,12 @@ interface Listed extends ListedDeadLetter {
 }
 
 /** Carries out an action that `actionsByKind` allows, and returns one result for each ref, in the order of the request. */
-export async function actOnAttention(node: Node, request: AttentionRequest): Promise<AttentionResult[]> {
+export async function actOnAttention(node: Operations, request: AttentionRequest): Promise<AttentionResult[]> {
   const results = new Map((await act(node, { ...request, refs: [...new Set(request.refs)] })).map((result) => [result.ref, result]))
   return request.refs.map((ref) => results.get(ref) ?? resultOf(ref, 'failed', 'The item allows no action, or this is not its ref.'))
 }
 
-function act(node: Node, request: AttentionRequest): Promise<AttentionResult[]> {
+function act(node: Operations, request: AttentionRequest): Promise<AttentionResult[]> {
   const { kind, action, refs } = request
   if (kind === 'dead-event')
     return actOnEach(parseRefs('event', refs), async ({ position, diedAt }) => {
@@ -208,8 +201,6 @@ function act(node: Node, request: AttentionRequest): Promise<AttentionResult[]> 
     return componentOperations({ process: 'app', operations: node }).actOnComponents(request)
   if (action === 'redrive') return redriveDeadLetters(node, parseRefs('letter', refs))
   return actOnEach(parseRefs('letter', refs), async ({ position, diedAt }) => {
-    // Compare the time here too, because an owner of an earlier release ignores the second argument of `drop`.
-    if ((await node.deadLetter(position)).diedAt !== diedAt) return 'gone'
     await node.drop(position, diedAt)
     return 'done'
   })
@@ -236,14 +227,14 @@ async function actOnEach(listed: readonly Listed[], run: (item: Listed) => Promi
     try {
       results.push(resultOf(item.ref, failure === null ? await run(item) : 'failed', failure))
     } catch (error) {
-      if (fieldOf(error, 'code') !== 'dead-letter-unknown') failure = reasonOf(error)
+      if (fieldOf(error, 'code') !== 'dead-letter-unknown') failure = errorMessage(error)
       results.push(resultOf(item.ref, failure === null ? 'gone' : 'failed', failure))
     }
   }
   return results
 }
 
-async function redriveDeadLetters(node: Node, listed: readonly Listed[]): Promise<AttentionResult[]> {
+async function redriveDeadLetters(node: Operations, listed: readonly Listed[]): Promise<AttentionResult[]> {
   const newest = listed.filter(({ position }, index) => listed[index - 1]?.position !== position)
   const ends = new Map<number, 'queued' | 'dropped' | 'gone'>()
   const signal = AbortSignal.timeout(actMsMax)

@@ -12,9 +12,9 @@ import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { clientName } from '../../std/os/client-name.ts'
 import type { AttentionRequest, AttentionResult, AttentionSource, ComponentGroup, ComponentKind } from '../../std/attention-contract.ts'
 import type { Operations } from '../../link/contract.ts'
-import { isUnknownCall, runProbe } from '../../link/doctor-report-contract.ts'
+import { runProbe } from '../../link/doctor-report-contract.ts'
 
-export type ComponentOperations = Pick<Required<Operations>, 'componentAttention' | 'actOnComponents'>
+export type ComponentOperations = Pick<Operations, 'componentAttention' | 'actOnComponents'>
 
 export const componentKinds: readonly ComponentKind[] = ['dead-message', 'transaction', 'saga']
 
@@ -41,8 +41,7 @@ export function componentOperations(next?: {
     const { label, timeoutMs } = nextProcesses[next.process]
     const read = await runProbe(() => next.operations.componentAttention(limit, visited), timeoutMs)
     if ('answer' in read) return read.answer
-    const reason = isUnknownCall(read.error) ? 'It runs an earlier release of Headrace. Upgrade it.' : read.reason
-    return componentKinds.map((kind) => unreadGroup(kind, `${label} did not report on its queues, transactions and sagas. ${reason}`))
+    return componentKinds.map((kind) => unreadGroup(kind, `${label} did not report on its queues, transactions and sagas. ${read.reason}`))
   }
   return {
     async componentAttention(limit, visited = []) {

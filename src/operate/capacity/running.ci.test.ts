@@ -22,7 +22,7 @@ test('reports a nearly reached limit in the metrics, the doctor and the log, whi
   expect(text).toContain('headrace_limit_near{limit="outcomesMax"} 1\n')
   expect(text).not.toContain('headrace_limit_reached_in_seconds{')
   for (const limit of ['disk', 'memory']) expect(text).toMatch(new RegExp(`headrace_limit_used_ratio{limit="${limit}"} 0\\.\\d`))
-  expect(await n.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-outcomes', level: 'warn' }))
+  expect(await n.app.link.operations.troubles()).toContainEqual(expect.objectContaining({ check: 'room-outcomes', level: 'warn' }))
   // A problem is logged only after it has lasted for five seconds.
   await vi.advanceTimersByTimeAsync(5_000)
   expect((await logged).message).toMatch(/^Problem began \(room-outcomes\): 85% of outcomesMax .* Raise outcomesMax/)
@@ -39,7 +39,7 @@ test('logs the sustainable rate once at startup only if the machine is too small
   await startForTest(app)
   const words = expect.stringMatching(/^This machine sustains .* of disk .* of memory/)
   expect(notices).toMatchObject([{ level: 'info', message: words }])
-  expect(await app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room', level: 'info', found: words }))
+  expect(await app.link.operations.troubles()).toContainEqual(expect.objectContaining({ check: 'room', level: 'info', found: words }))
 })
 
 test('respects the memory limit of a cgroup', async () => {
@@ -57,7 +57,7 @@ test('an owner predicts from the commands that it applies when a limit will be r
     await Promise.all(Array.from({ length: 10 }, (_, value) => n.app.submit(n.batch, { key: 'k', value })))
     vi.advanceTimersByTime(60_000)
   }
-  expect(await n.app.link.operations.troubles?.()).toContainEqual(
+  expect(await n.app.link.operations.troubles()).toContainEqual(
     expect.objectContaining({ check: 'room-outcomes', found: expect.stringMatching(/^30% .* limit is reached in 70 min/) }),
   )
 })

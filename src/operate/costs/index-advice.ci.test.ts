@@ -48,7 +48,7 @@ for (const engine of ['sqlite', 'postgres', 'mariadb'] as const) {
       })
       const list = query('list', { input, tables, load: ({ lot }, { drafts }) => drafts.count({ amount: { gte: lot } }) })
       const app = await startForTest(defineApp({ name: 'auction', dataDir: temporaryFolder(), commands: [place], queries: [list] }))
-      const findings = async () => ((await app.link.operations.troubles?.()) ?? []).filter(({ check }) => check === 'missing-index')
+      const findings = async () => ((await app.link.operations.troubles()) ?? []).filter(({ check }) => check === 'missing-index')
       const texts = async () => (await findings()).map(({ level, found }) => `${level} ${found}`)
 
       await app.submit(place, { lot: 2 })

@@ -6,9 +6,7 @@ import type { DeadLetter } from '../../home/contract.ts'
 import type { FollowUpOrigin } from '../../home/follow-up-contract.ts'
 import type { DeadItem } from '../../components/queue/outbox/feed-contract.ts'
 import { errorPattern } from '../../std/errors/error-pattern.ts'
-import { fieldOf } from '../../std/errors/thrown-values.ts'
 import type { Operations } from '../../link/contract.ts'
-import { rethrowExplainingRelease } from '../../link/forward.ts'
 
 /** `id` is the id that the caller sent, and `caller` and `input` are parsed JSON. */
 export interface DeadLetterDocument extends Omit<DeadLetter, 'caller' | 'input' | 'followUp'> {
@@ -36,7 +34,7 @@ export interface ActionResult {
 }
 
 /** A method that takes a position throws 'dead-letter-unknown'. */
-export interface DeadLetterInspection extends Pick<Required<Operations>, 'redriveMany'> {
+export interface DeadLetterInspection extends Pick<Operations, 'redriveMany'> {
   list(page: Page): Promise<DeadLetterPage>
   show(position: number): Promise<DeadLetterDocument>
   act(action: Action, position: number): Promise<ActionResult>
@@ -47,7 +45,7 @@ export interface DeadLetterInspection extends Pick<Required<Operations>, 'redriv
 /** The part of an inspection that needs no running node. */
 export type DeadLetterReader = Pick<DeadLetterInspection, 'list' | 'show' | 'listEvents'>
 
-export function readDeadLetters(store: Pick<Required<Operations>, 'deadLetters' | 'deadLetter' | 'deadEvents'>): DeadLetterReader {
+export function readDeadLetters(store: Pick<Operations, 'deadLetters' | 'deadLetter' | 'deadEvents'>): DeadLetterReader {
   return {
     async list(page) {
       const found = await store.deadLetters(page)
@@ -62,7 +60,7 @@ export function readDeadLetters(store: Pick<Required<Operations>, 'deadLetters' 
   }
 }
 
-export function inspectDeadLetters(operations: Required<Operations>): DeadLetterInspection & Pick<Operations, 'blockedKeys'> {
+export function inspectDeadLetters(operations: Operations): DeadLetterInspection & Pick<Operations, 'blockedKeys'> {
   return {
     ...readDeadLetters(operations),
     async act(done, position) {
@@ -73,10 +71,7 @@ export function inspectDeadLetters(operations: Required<Operations>): DeadLetter
       return { position, done: 'drop', message }
     },
     actOnEvent: (done, position) => operations[`${done}Event`](position).then(() => ({ position, done })),
-    redriveMany: (deadLetters) =>
-      operations
-        .redriveMany(deadLetters)
-        .catch((error: unknown) => rethrowExplainingRelease(error, 'redriveMany', 'redrives one dead letter at a time')),
+    redriveMany: operations.redriveMany,
     blockedKeys: operations.blockedKeys,
   }
 }
@@ -104,10 +99,7 @@ export function matchesFilter(deadLetter: DeadLetterDocument, { command, error }
   return error === undefined || deadLetter.code === error || deadLetter.message.includes(error) || errorPattern(deadLetter).includes(error)
 }
 
-/**
- * The size of a page is limited too, because the owner reads a whole page at once, including all inputs. Earlier
- * releases enforce only the number of dead letters.
- */
+/** The size of a page is limited too, because the owner reads a whole page at once, including all inputs. */
 const firstPageSize = 100
 const pageSizeMax = 1_000
 const pageCharactersMax = 4 * 1024 ** 2
@@ -116,18 +108,12 @@ const pageCharactersMax = 4 * 1024 ** 2
 export async function* iterateDeadLetters(list: DeadLetterReader['list'], after = 0): AsyncGenerator<DeadLetterDocument> {
   let [position, limit] = [after, firstPageSize]
   for (;;) {
-    const page = await list({ after: position, limit, bytesMax: pageCharactersMax }).catch((error: unknown) => {
-      if (fieldOf(error, 'code') === 'message-too-large' && limit > 1) return null
-      throw error
-    })
-    if (page === null) {
-      limit = Math.ceil(limit / 4)
-      continue
-    }
+    const page = await list({ after: position, limit, bytesMax: pageCharactersMax })
     yield* page.deadLetters
     const last = page.deadLetters.at(-1)
     if (!page.more || last === undefined) return
     position = last.position
+    // The reader of a data directory limits only the number of dead letters.
     limit = Math.min(pageSizeMax, Math.ceil((limit * pageCharactersMax) / JSON.stringify(page).length))
   }
 }

@@ -45,7 +45,7 @@ const progressMs = 2_000
 /** Retried besides the retryable codes of `errorTable`. They occur while the node, its balancer or its owner is replaced. */
 const retryableCodePattern = /^(node-unreachable|answer-unreadable|fenced|storage-failed|http-(50[2-4]|52[0-4]|530))$/
 /** These codes mean that the request was refused before it reached the owner. */
-const refusedCodePattern = /^(admin-refused|parameter-invalid|http-4\d\d)$/
+const refusedCodePattern = /^(admin-refused|route-unknown|parameter-invalid|http-4\d\d)$/
 
 /** Sets `frees` on each dead letter whose key is blocked by a dead letter of this run. */
 function markUnblockedKeys(deadLetters: readonly RedriveItem[]): RedriveItem[] {
@@ -70,8 +70,6 @@ export class RedriveRun {
   readonly #stalledMsMax: number
   readonly #resultCounts = { queued: 0, dropped: 0, gone: 0 }
   #unknown = 0
-  /** True if the node or its owner runs an earlier release, which can redrive only one dead letter per request. */
-  #isOneAtATime = false
   #progressAt = performance.now()
   #reportedAt = performance.now()
 
@@ -180,28 +178,12 @@ export class RedriveRun {
   }
 
   async #redrivePage(deadLetters: readonly RedriveItem[]): Promise<RedrivePage> {
-    if (this.#isOneAtATime) return { ends: [await this.#redriveOne(deadLetters[0] as RedriveItem)], reason: null, waitedMs: 0 }
     const unknownBefore = this.#unknown
     this.#unknown = deadLetters.length
     try {
       return await this.#inspection.redriveMany(deadLetters.map(({ key: _key, blocks: _blocks, ...listed }) => listed))
     } catch (error) {
       if (refusedCodePattern.test(textFieldOf(error, 'code'))) this.#unknown = unknownBefore
-      if (!['route-unknown', 'http-404'].includes(textFieldOf(error, 'code'))) throw error
-      this.#unknown = 0
-      this.#isOneAtATime = true
-      this.#report('The node or its owner runs an earlier release: redriving one at a time.')
-      return this.#redrivePage(deadLetters)
-    }
-  }
-
-  async #redriveOne({ position, diedAt }: RedriveItem): Promise<RedrivePage['ends'][number]> {
-    try {
-      if ((await this.#inspection.show(position)).diedAt !== diedAt) return 'gone'
-      this.#unknown = 1
-      return (await this.#inspection.act('redrive', position)).done === 'drop' ? 'dropped' : 'queued'
-    } catch (error) {
-      if (textFieldOf(error, 'code') === 'dead-letter-unknown') return 'gone'
       throw error
     }
   }

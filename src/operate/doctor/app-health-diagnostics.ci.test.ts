@@ -151,18 +151,6 @@ test('reports a SQLite file that another process has locked, and a transaction t
   for (const app of [held, doubting]) await expect.poll(() => first(app), pollOptions).toBe('')
 })
 
-test('reports what an owner of an earlier release can provide, but never reports it as healthy', async () => {
-  const app = await blockedByDeadLetter()
-  const older = { ...examined(app), troubles: () => Promise.reject(new HeadraceError('link-broken')) }
-  expect(await problems(older)).toMatchObject([
-    { check: 'blocked-keys', found: expect.stringContaining('note 13 is poisoned') },
-    { check: 'dead-letters' },
-    { check: 'troubles', level: 'unknown' },
-  ])
-  await app.deadLetters.drop(1)
-  expect(await diagnose(older)).toMatchObject({ ok: false, errors: 0, unknown: 1 })
-})
-
 test('reports why an app is not running', async () => {
   expect(await diagnose(examined(createNotesApp().app))).toMatchObject({
     ok: false,

@@ -4,33 +4,19 @@
  * The diagnosis typically runs when the app is unhealthy. So all probes run concurrently, no probe depends on another,
  * and they share one timeout. A probe that gets no response is itself reported as a finding.
  */
-import type { DeadLetter } from '../../home/contract.ts'
 import { pluralize } from '../../std/text/format.ts'
 import { timedOut } from '../../std/async/timeout.ts'
 import { groupBy } from '../../std/collections/group-by.ts'
 import type { ComponentGroup, ComponentKind } from '../../std/attention-contract.ts'
 import { type ComponentOperations, listComponents } from '../attention/component-attention.ts'
 import type { NodeStatus, Operations, OwnerStatus } from '../../link/contract.ts'
-import {
-  type ProbeResult,
-  runProbe,
-  type Finding,
-  finding,
-  isUnknownCall,
-  type Level,
-  quotedCharactersMax,
-  type Report,
-  reportOf,
-  asSentence,
-} from '../../link/doctor-report-contract.ts'
+import { type ProbeResult, runProbe, type Finding, finding, type Level, type Report, reportOf } from '../../link/doctor-report-contract.ts'
 import { nodeFindings } from './cluster-diagnostics.ts'
 
 /** The owner and the database probes time out earlier, so that they can report the reason. */
 const responseMsMax = 4_000
-const legacyDeadLettersMax = 100
 
-export type DiagnosedNode = Pick<Required<Operations>, 'status' | 'nodes' | 'databases' | 'troubles' | 'blockedKeys' | 'deadLetters'> &
-  Partial<ComponentOperations>
+export type DiagnosedNode = Pick<Operations, 'status' | 'nodes' | 'databases' | 'troubles'> & ComponentOperations
 
 /** A problem that an earlier check finds may be the cause of those that later checks find. */
 const checkOrder = [
@@ -74,15 +60,14 @@ export async function diagnose(node: DiagnosedNode): Promise<Report> {
     probe(() => node.status()),
     probe(() => node.nodes()),
     probe(() => node.databases()),
-    probe(() => node.troubles().catch((error: unknown) => (isUnknownCall(error) ? legacyOwnerFindings(node) : Promise.reject(error)))),
+    probe(() => node.troubles()),
     // Request no items, because RabbitMQ holds a group's dead messages while it lists them.
-    node.componentAttention === undefined ? [] : listComponents(node as ComponentOperations, 0),
+    listComponents(node, 0),
   ])
   // A running node serves its list of nodes from memory. If not even that request gets a response, the process is down or hangs.
   if (!('answer' in status || 'answer' in nodes || 'answer' in problems))
     return reportOf([...noProcessFindings(nodes), ...componentFindings(components)])
-  const databaseFindings =
-    'answer' in databases ? databases.answer : isUnknownCall(databases.error) ? [] : [databasesUnknownFinding(databases.reason)]
+  const databaseFindings = 'answer' in databases ? databases.answer : [databasesUnknownFinding(databases.reason)]
   // A fresh probe's error replaces the database problem that the owner recorded earlier.
   const isNew = ({ check }: Finding): boolean => check !== 'database' || !databaseFindings.some(isDatabaseFailure)
   const findings = [
@@ -129,30 +114,6 @@ function unreadComponentFindings(groups: readonly ComponentGroup[]): Finding[] {
         'Remove the cause, then run the check again.',
       ),
     )
-}
-
-async function legacyOwnerFindings(node: DiagnosedNode): Promise<Finding[]> {
-  const [keys, deadLetters] = await Promise.all([node.blockedKeys(), node.deadLetters({ after: 0, limit: legacyDeadLettersMax })])
-  const blocked = keys.filter(({ retryAt }) => retryAt === null)
-  const error = ({ code, message }: DeadLetter): string => `${code}: ${asSentence(message.slice(0, quotedCharactersMax))}`
-  const blocking = deadLetters.find(({ blocks }) => blocks)
-  const example = blocking === undefined ? '' : ` ${JSON.stringify(blocking.key)} is blocked by ${error(blocking)}`
-  const dead = `${deadLetters.length === legacyDeadLettersMax ? 'At least ' : ''}${pluralize(deadLetters.length, 'dead letter')}.`
-  const remedy = 'List the dead letters: headrace dlq ls. Remove the cause, then redrive or drop them.'
-  return [
-    ...(blocked.length === 0
-      ? []
-      : [finding('blocked-keys', 'error', `Dead letters block ${pluralize(blocked.length, 'key')}.${example}`, remedy)]),
-    ...(deadLetters[0] === undefined
-      ? []
-      : [finding('dead-letters', 'error', `${dead} The oldest failed with ${error(deadLetters[0])}`, remedy)]),
-    finding(
-      'troubles',
-      'unknown',
-      'The response comes from an earlier release of Headrace, which does not report locked rows, tenants, or what home is waiting for.',
-      "Upgrade the nodes. Until then, read the owner's log.",
-    ),
-  ]
 }
 
 function noProcessFindings({ reason, error }: { readonly reason: string; readonly error: unknown }): Finding[] {

@@ -35,7 +35,7 @@ export interface DeadLetterSummary {
 export function readDeadLetters(home: Pick<Home, 'counts' | 'deadLetters'>): Promise<ProbeResult<DeadLetterSummary>> {
   const until = performance.now() + probeMsMax / 2
   return runProbe(async () => {
-    const { dead, deadEvents = 0, events } = await home.counts()
+    const { dead, deadEvents, events } = await home.counts()
     const oldest: DeadLetterInfo[] = []
     for (let pages = 0; pages < pagesMax && oldest.length < Math.min(dead, deadLettersReadMax); pages++) {
       const limit = Math.min(pageMax, deadLettersReadMax - oldest.length)

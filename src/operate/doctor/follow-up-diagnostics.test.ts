@@ -15,7 +15,7 @@ test('the doctor and the metrics report late follow-ups, and the command that is
   let now = Date.now()
   const app = await createTestApp(defineApp({ name: 'shop', commands: [pay, charge] }), { now: () => now })
   afterTest(() => app.stop())
-  const found = async () => (await app.link.operations.troubles?.())?.find(({ check }) => check === 'follow-ups')?.found
+  const found = async () => (await app.link.operations.troubles())?.find(({ check }) => check === 'follow-ups')?.found
   await app.submit(pay, {})
   await gates.reached('charge')
 
@@ -23,7 +23,7 @@ test('the doctor and the metrics report late follow-ups, and the command that is
   expect(await found()).toBeUndefined()
   now += 1_000
   expect(await found()).toBe("2 follow-ups are due, and the first is 60 s late. perform of 'charge' is at its concurrency limit.")
-  expect((await app.link.operations.vitals?.())?.owner?.followUps).toMatchObject({ stored: 3, due: 2, lateMs: 60_000 })
+  expect((await app.link.operations.vitals())?.owner?.followUps).toMatchObject({ stored: 3, due: 2, lateMs: 60_000 })
   gates.open('charge')
   await app.advance(0)
   expect(await found()).toBeUndefined()
@@ -37,7 +37,7 @@ test('a pause of perform is reported instead of the delay that it causes', () =>
 
 test.each(['a call succeeds', 'the last follow-up is a dead letter'])('the doctor warns about a failing perform until %s', async (end) => {
   const script = await ScriptApp.start('sqlite', { performOptions: { attempts: 5, retryBaseMs: minute, retryMaxMs: minute } })
-  const warning = async () => (await script.app.link.operations.troubles?.())?.find(({ check }) => check === 'perform')
+  const warning = async () => (await script.app.link.operations.troubles())?.find(({ check }) => check === 'perform')
   let calls = 0
   script.perform = () => Promise.reject(new Error(`call ${++calls} was refused`))
   await script.submit({ tag: 'order', send: [{ tag: 'pay', to: 'performing' }] })

@@ -18,7 +18,11 @@ export function oldestUnparkedMs(backlog: Backlog, inQueueSince: number | null, 
   return Math.max(0, now - since)
 }
 
-export function ownerHealthMetrics(stalls: StallTracker, tenants: TenantCounts, unparkedMs: number): OwnerHealthMetrics {
+export function ownerHealthMetrics(
+  stalls: StallTracker,
+  tenants: TenantCounts,
+  unparkedMs: number,
+): Omit<OwnerHealthMetrics, 'room' | 'limits' | 'followUps'> {
   const { work, lockBlocked } = stalls.read()
   const { overMs, refused, limited, greediest: topTenants } = tenants.read(namesMax)
   const seconds = Math.max(1, overMs / 1_000)

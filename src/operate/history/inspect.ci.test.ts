@@ -9,8 +9,7 @@ import { codeOf } from '../../../test/support/assertions.ts'
 import { forHomes, hour, minute, ScriptApp, startTime } from '../../../test/support/owner/follow-ups/script-app.ts'
 
 const polling = { timeout: 20_000, interval: 10 }
-const operationsOf = ({ app }: { readonly app: { readonly link: { readonly operations: Operations } } }) =>
-  app.link.operations as Required<Operations>
+const operationsOf = ({ app }: { readonly app: { readonly link: { readonly operations: Operations } } }) => app.link.operations
 
 async function list(script: ScriptApp, filter: Partial<CommandFilter> = {}): Promise<CommandSummary[]> {
   const all: CommandSummary[] = []

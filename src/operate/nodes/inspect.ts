@@ -11,7 +11,7 @@ export interface NodeInspection {
   act(action: 'drain' | 'resume', node: string): Promise<{ readonly node: string; readonly done: 'drain' | 'resume' }>
 }
 
-export const inspectNodes = (operations: Pick<Required<Operations>, 'nodes' | 'partitions' | 'drain'>): NodeInspection => ({
+export const inspectNodes = (operations: Pick<Operations, 'nodes' | 'partitions' | 'drain'>): NodeInspection => ({
   list: async () => ({ nodes: await operations.nodes() }),
   listPartitions: async () => ({ partitions: await operations.partitions() }),
   act: (done, node) => operations.drain(node, done === 'drain').then(() => ({ node, done })),

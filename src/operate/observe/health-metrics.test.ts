@@ -17,7 +17,19 @@ const owning = (more: Partial<OwnerHealthMetrics>): HealthMetrics => ({
   hasOwner: true,
   troubles: [],
   shared: null,
-  owner: { batchMs: 0, commitMs: 0, held: [], unparkedMs: 0, refusedPerSecond: 0, limitedPerSecond: 0, greediest: [], ...more },
+  owner: {
+    batchMs: 0,
+    commitMs: 0,
+    held: [],
+    unparkedMs: 0,
+    refusedPerSecond: 0,
+    limitedPerSecond: 0,
+    greediest: [],
+    room: { size: 0, oldestMs: 0 },
+    limits: [],
+    followUps: { stored: 0, due: 0, lateMs: 0, performing: [], isPerformPaused: false },
+    ...more,
+  },
 })
 
 test('a tenant is reported only while commands are refused, with its name truncated and escaped', async () => {
@@ -32,7 +44,7 @@ test('a tenant is reported only while commands are refused, with its name trunca
   expect(ofTenants(await scrape(owning({ greediest: topTenants })))).toEqual([])
 })
 
-test('limits are reported by an owner that knows them, and never by a standby', async () => {
+test('limits are reported by an owner, and never by a standby', async () => {
   const scrape = scraper()
   const ofLimits = async (health: HealthMetrics) => (await scrape(health)).filter((line) => line.startsWith('headrace_limit_'))
 
@@ -53,7 +65,7 @@ test('a node that is no longer the owner reports no batch ages, and a stopped ap
   expect(await scrape(null)).toEqual([])
 })
 
-test('follow-ups are reported by an owner that knows them', async () => {
+test('follow-ups are reported by an owner, and never by a standby', async () => {
   const scrape = scraper()
   const ofFollowUps = async (health: HealthMetrics) => (await scrape(health)).filter((line) => /follow_up|perform/.test(line))
   const followUps = { stored: 9, due: 4, lateMs: 1_500, performing: [{ command: 'charge', calls: 2 }], isPerformPaused: false }
@@ -65,5 +77,5 @@ test('follow-ups are reported by an owner that knows them', async () => {
     'headrace_perform_running_calls{command="charge"} 2',
     'headrace_perform_paused 0',
   ])
-  expect(await ofFollowUps(owning({}))).toEqual([])
+  expect(await ofFollowUps({ ...owning({}), owner: null })).toEqual([])
 })

@@ -129,14 +129,14 @@ export function createHealthGauges(
     ({ owner }) => singleSeries(owner?.unparkedMs, 1_000),
   )
   gauge({ name: 'headrace_waiting_room_callers', help: 'Callers whose requests wait for a place in a batch.' }, ({ owner }) =>
-    singleSeries(owner?.room?.size),
+    singleSeries(owner?.room.size),
   )
   gauge(
     {
       name: 'headrace_waiting_room_oldest_seconds',
       help: 'How long the oldest request in the waiting room has waited; 0 if there is none.',
     },
-    ({ owner }) => singleSeries(owner?.room?.oldestMs, 1_000),
+    ({ owner }) => singleSeries(owner?.room.oldestMs, 1_000),
   )
   gauge({ name: 'headrace_log_behind_messages', help: 'Messages that are waiting in the log (Kafka).' }, ({ owner }) =>
     singleSeries(owner?.log?.behind),
@@ -174,17 +174,17 @@ export function createHealthGauges(
       ),
   )
   gauge({ name: 'headrace_stored_follow_ups', help: 'Follow-ups in home, whether they are due or not.' }, ({ owner }) =>
-    singleSeries(owner?.followUps?.stored),
+    singleSeries(owner?.followUps.stored),
   )
   gauge({ name: 'headrace_due_follow_ups', help: 'Follow-ups that are due, and wait for their turn.' }, ({ owner }) =>
-    singleSeries(owner?.followUps?.due),
+    singleSeries(owner?.followUps.due),
   )
   gauge({ name: 'headrace_follow_up_late_seconds', help: 'How long the first due follow-up has waited; 0 if none is due.' }, ({ owner }) =>
-    singleSeries(owner?.followUps?.lateMs, 1_000),
+    singleSeries(owner?.followUps.lateMs, 1_000),
   )
   gauge(
     { name: 'headrace_perform_running_calls', help: 'Calls of perform that are running.', labelNames: ['command'] },
-    ({ owner }) => owner?.followUps?.performing.map(({ command, calls }) => [calls, { command }]) ?? [],
+    ({ owner }) => owner?.followUps.performing.map(({ command, calls }) => [calls, { command }]) ?? [],
   )
   gauge(
     { name: 'headrace_perform_paused', help: '1 while perform is not called, because home is a restored or moved copy.' },

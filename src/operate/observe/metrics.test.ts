@@ -38,6 +38,7 @@ const counts = {
   blockedKeys: 1,
   events: 4,
   deadEvents: 3,
+  followUps: 0,
   oldestAcceptedAt: null,
 }
 const status: OwnerStatus = { state: 'ready', reason: null, inFlight: 3, expectedWaitMs: 250, counts, cache: null }

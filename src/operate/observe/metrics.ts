@@ -302,7 +302,7 @@ function stateGauges(registry: Registry): (status: OwnerStatus) => void {
     [gauge('headrace_parked_commands', 'Commands that wait behind a blocked key.'), ({ counts }) => counts.parked],
     [gauge('headrace_blocked_keys', 'Blocked keys, whose commands are currently not applied.'), ({ counts }) => counts.blockedKeys],
     [gauge('headrace_waiting_events', 'Events that are waiting to be published.'), ({ counts }) => counts.events],
-    [gauge('headrace_dead_events', 'Dead events that wait for an operator.'), ({ counts }) => counts.deadEvents ?? 0],
+    [gauge('headrace_dead_events', 'Dead events that wait for an operator.'), ({ counts }) => counts.deadEvents],
     [gauge('headrace_stored_outcomes', 'Outcomes stored so that they can be returned for repeated ids.'), ({ counts }) => counts.outcomes],
     [gauge('headrace_dead_letters', 'Dead letters that wait for an operator.'), ({ counts }) => counts.dead],
     [

@@ -11,6 +11,7 @@ const nothing = {
   blockedKeys: 0,
   events: 0,
   deadEvents: 0,
+  followUps: 0,
   oldestAcceptedAt: null,
 }
 const admissionOf = (overrides: AppOptions = {}): AdmissionControl =>

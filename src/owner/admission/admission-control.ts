@@ -63,7 +63,7 @@ export class AdmissionControl {
   }
 
   get deadEvents(): number {
-    return this.#stored.deadEvents ?? 0
+    return this.#stored.deadEvents
   }
 
   get deadLetters(): number {
@@ -71,7 +71,7 @@ export class AdmissionControl {
   }
 
   get followUps(): number {
-    return this.#stored.followUps ?? 0
+    return this.#stored.followUps
   }
 
   /** Parked commands are not counted, because they do not delay other commands. */

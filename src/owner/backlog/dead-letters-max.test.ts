@@ -44,5 +44,5 @@ describe('at deadLettersMax', () => {
 it('warns when half of deadLettersMax is used', async () => {
   const n = await open()
   await n.send(-1)
-  expect(await n.app.link.operations.troubles?.()).toContainEqual(expect.objectContaining({ check: 'room-letters', level: 'warn' }))
+  expect(await n.app.link.operations.troubles()).toContainEqual(expect.objectContaining({ check: 'room-letters', level: 'warn' }))
 })

@@ -237,9 +237,9 @@ describe('an event that a command emits', () => {
     await without.stop()
     const next = await started({ other: {} })
     expect((await errorOf(next.submit(emitting, { events: 0 }))).message).toContain('There are 4 dead events; deadEventsMax is 3')
-    await next.link.operations.dropEvent?.(2)
+    await next.link.operations.dropEvent(2)
     expect(await refusal(next)).toBe('queue-full')
-    await next.link.operations.dropEvent?.(3)
+    await next.link.operations.dropEvent(3)
     expect(await refusal(next)).toBe('nothing')
   })
 

@@ -86,7 +86,7 @@ it('reports the partition that is furthest behind, stores skipped positions at a
   queue.limits = [5, 2]
   const { app, balance } = await start(bank(null, { ...options, queue }))
   await expect.poll(() => app.query(balance, { account: to })).toBe(5)
-  await expect.poll(async () => (await app.link.operations.vitals?.())?.owner?.log).toEqual({ behind: 7, troubleMs: 0 })
+  await expect.poll(async () => (await app.link.operations.vitals())?.owner?.log).toEqual({ behind: 7, troubleMs: 0 })
   await app.stop()
   expect(queue.offsets).toEqual([5, 2])
 

@@ -81,7 +81,7 @@ const scenarios: Record<string, { readonly innocent: readonly number[]; send(sta
       state.isFixed = false
       await Promise.all([1, killer, 2].map((value) => n.app.submit(n.run, { key: `k${value}`, value })))
       state.isFixed = true
-      await n.app.link.operations.redriveMany?.(await n.app.deadLetters.list())
+      await n.app.link.operations.redriveMany(await n.app.deadLetters.list())
     },
   },
 }

@@ -65,7 +65,7 @@ export function decideUnapplicable(command: Command): RetryDecision | null {
   const attempts = followUp.performError?.attempts ?? entry.attempts
   const decision = toDeadLetter(command, { ...entry, attempts, followUp: { ...origin, failure } }, error, blocks)
   if (!blocks) return decision
-  // Without `failure`, the redrive of any release parks the command at its old position, and unblocks the key.
+  // Without `failure`, a redrive parks the command at its old position, and unblocks the key.
   return { ...decision, deadLetter: { ...(decision.deadLetter as DeadLetter), followUp: { ...origin, links: 0, failure: undefined } } }
 }
 

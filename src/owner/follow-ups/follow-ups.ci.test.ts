@@ -293,7 +293,7 @@ describe('capacity', () => {
     await script.clock.advance(minute)
     expect((await script.app.status()).counts).toMatchObject({ dead: 2, followUps: 18 })
     script.throwing.clear()
-    await script.app.link.operations.redriveMany?.(await script.app.deadLetters.list())
+    await script.app.link.operations.redriveMany(await script.app.deadLetters.list())
     expect(await script.tagsAfter(0)).toHaveLength(21)
   })
 
@@ -314,7 +314,7 @@ describe('capacity', () => {
     const { position } = await script.submit({ tag: 'blocker' }, 'blocking')
     await script.clock.advance(1)
     expect((await script.app.status()).counts).toMatchObject({ waiting: 1, followUps: 2 })
-    expect((await script.app.link.operations.vitals?.())?.owner?.followUps).toMatchObject({ stored: 2, due: 2 })
+    expect((await script.app.link.operations.vitals())?.owner?.followUps).toMatchObject({ stored: 2, due: 2 })
     await script.app.deadLetters.drop(position)
     expect(await script.tagsAfter(0)).toEqual(['a', 'b', 'c', 'd'])
   })
@@ -336,7 +336,7 @@ describe('a change of the app', () => {
     expect(letters.map(({ code }) => code)).toEqual(Array(300).fill('command-unknown'))
 
     await script.restart()
-    await script.app.link.operations.redriveMany?.(letters)
+    await script.app.link.operations.redriveMany(letters)
     expect(await script.tagsAfter(0)).toHaveLength(303)
     expect((await script.app.status()).counts).toMatchObject({ dead: 0, followUps: 0, waiting: 0 })
   })

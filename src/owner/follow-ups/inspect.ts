@@ -73,7 +73,7 @@ export class FollowUpInspection {
   }
 
   /** SQLite reads in the owner's thread, so a filter without an index covers only one range, and then lets the loop run. */
-  async #readPart({ after, limit, name, command, key }: FollowUpSearch): Promise<Required<Pick<FollowUpList, 'followUps' | 'next'>>> {
+  async #readPart({ after, limit, name, command, key }: FollowUpSearch): Promise<Pick<FollowUpList, 'followUps' | 'next'>> {
     const store = this.#dependencies.home.followUps
     const until = name === undefined && (command ?? key) !== undefined ? await store.rangeEnd(after) : undefined
     const rows = until === null ? [] : await store.list({ after, until, limit, name, command, key })

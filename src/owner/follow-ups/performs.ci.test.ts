@@ -96,7 +96,7 @@ test('running calls are limited by concurrency, block no key, and can no longer 
   expect(followUps.map(({ name, state }) => name ?? state)).toEqual(['performing', 'performing', 'd'])
   const [first] = followUps
   expect(await codeOf(script.app.followUps.cancel({ number: first?.number as number }))).toBe('follow-up-started')
-  expect((await script.app.link.operations.vitals?.())?.owner?.followUps).toMatchObject({ due: 1, performing: [{ calls: 2 }] })
+  expect((await script.app.link.operations.vitals())?.owner?.followUps).toMatchObject({ due: 1, performing: [{ calls: 2 }] })
   expect(called).toEqual(['a', 'b'])
   for (const gate of ['1', '2', '3']) script.gates.open(gate)
   expect(await script.tagsAfter(0)).toEqual(['pay', 'cancel', 'a', 'b', 'd'])

@@ -2,7 +2,6 @@
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { expect, test } from 'vitest'
-import { planRedrive } from '../../home/stored-commands.ts'
 import type { AnyCommand } from '../../entries/index.ts'
 import { forHomes, type HomeKind, hour, ScriptApp, type Version } from '../../../test/support/owner/follow-ups/script-app.ts'
 
@@ -89,12 +88,6 @@ test('a version that has gained onPerformFailed runs it at the old place', async
   await expectNothingLeft(script)
 })
 
-test('an owner of 0.4.0 finds no failure in a blocking dead letter, and no follow-up in a placeholder', async () => {
-  const letters = await (await blockedByCharge()).app.deadLetters.list()
-  const { parked } = planRedrive(letters, { outcomes: new Map(), waits: () => false, blocking: [] })
-  expect([letters[0]?.followUp?.failure, parked.map(({ followUp }) => followUp)]).toEqual([undefined, [undefined]])
-})
-
 test.each([
   {
     lost: 'placeholder',
@@ -102,7 +95,7 @@ test.each([
     tags: ['pay', 'ship', 'charge'],
   },
   { lost: 'row', sql: 'delete from headrace_follow_up', tags: ['pay', 'ship'] },
-])('nothing is stuck after an owner of 0.4.0 has used up the $lost', async ({ sql, tags }) => {
+])('nothing is stuck if the stored data lacks the $lost', async ({ sql, tags }) => {
   const script = await blockedByCharge()
   await script.redriveAll()
   await changeStopped(script, sql)

@@ -5,8 +5,7 @@
  * position, as a *placeholder*. The key's later commands wait behind the placeholder. When the row is ready to be
  * applied, it does not become a command. It loses its due time, and the placeholder takes its result.
  *
- * An owner of 0.4.0 turns a placeholder into a dead letter, and applies the row like any other. So a placeholder may
- * lack its row, and a row may lack its placeholder.
+ * In stored data, a placeholder may lack its row, and a row may lack its placeholder.
  */
 import type { Definition } from '../../app/definition.ts'
 import type { Entry, Home } from '../../home/contract.ts'

@@ -14,7 +14,7 @@ it('at outcomesMax, the status and the doctor report the app as not ready, and a
   expect((await n.app.status()).reason).toBeNull()
   await send(999)
   expect(await codeOf(send(1_000))).toBe('queue-full')
-  expect(await n.app.link.operations.readiness?.()).toEqual({ state: 'ready', reason: expect.stringContaining('outcomesMax') })
+  expect(await n.app.link.operations.readiness()).toEqual({ state: 'ready', reason: expect.stringContaining('outcomesMax') })
   const { findings } = await diagnose(n.app.link.operations as DiagnosedNode)
   expect(findings).toContainEqual(expect.objectContaining({ check: 'ready', level: 'error' }))
   expect(await send(0)).toEqual(outcomes[0])

@@ -12,7 +12,7 @@ export function liveTablesOf(queries: ReadonlyMap<string, AnyQuery>): Tables[str
   return [...new Map(declared.map((table) => [liveNameOf(table), table])).values()]
 }
 
-/** Raise this when tags, their keys or the `fold` of a type change, because nodes of two releases must not trust each other's tags. */
+/** Raise this when tags, their keys or the `fold` of a type change, because home may still have the tags of unfinished batches. */
 const tagsVersion = 1
 
 /** See `HomeOptions.taggingKey`. */

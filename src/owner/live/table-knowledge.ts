@@ -16,7 +16,7 @@ import { type Command, databasesOf } from '../command-state.ts'
 import type { DeclaredTable } from '../tables/schemas.ts'
 import { LiveSchemas, schemaFreshMs } from './live-schemas.ts'
 import { liveTablesOf } from './live-tables.ts'
-import { columnTagOf, type Tag, tableTagOf, tagsPerKeyMax } from './tags.ts'
+import { columnTagOf, type Tag, tableTagOf } from './tags.ts'
 
 /** The first batch on a database, and the first after a pause, waits this long for the schemas. */
 const firstWaitMsMax = 2_000
@@ -114,7 +114,7 @@ export class TableKnowledge {
     return {
       tag,
       schema,
-      columns: indexed.slice(0, tagsPerKeyMax - 1).map((name) => ({ name, tag: columnTagOf(tag, name, schema?.columns.get(name)) })),
+      columns: indexed.map((name) => ({ name, tag: columnTagOf(tag, name, schema?.columns.get(name)) })),
     }
   }
 }

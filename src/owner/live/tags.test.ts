@@ -1,10 +1,9 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { checkKey } from '../../components/cache/options.ts'
 import { tagKeyPrefix } from '../../home/cluster-contract.ts'
 import { invalidationsIn } from '../../home/postgres/cluster-statements.ts'
 import { ChangeHistory } from './change-history.ts'
-import { type Change, changeIn, keysOf, type Read, tagsPerKeyMax } from './tags.ts'
+import { type Change, changeIn, keysOf, type Read } from './tags.ts'
 import { WatchedReads } from './watched-reads.ts'
 
 const tables = [1, 2]
@@ -45,12 +44,6 @@ test('the keys of several batches, mixed with any text, affect every read that o
     return affects(merged, read) || !changes.some((change) => affects(change, read))
   })
   await fc.assert(property, { numRuns: 500 })
-})
-
-test('earlier releases accept the longest keys', () => {
-  const large = Array.from({ length: 200 }, (_, index) => 2 ** 30 - 1 - index)
-  const keys = keysOf({ tables: new Map([[2 ** 30 - 1, large.slice(0, tagsPerKeyMax - 1)]]), values: new Set(large) })
-  for (const key of keys) expect(() => checkKey('key', key)).not.toThrow()
 })
 
 test('a node distrusts an unfinished batch of an owner with other live tables, up to the commit that removes it', () => {

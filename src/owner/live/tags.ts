@@ -48,14 +48,10 @@ export interface Change {
   readonly values: Set<Tag>
 }
 
-/** Earlier releases refuse a key of more than 512 bytes. A table's key has its own tag and those of its covered columns. */
-export const tagsPerKeyMax = 64
-
 export function keysOf({ tables, values }: Change): string[] {
   const keyOf = (kind: string, tags: readonly Tag[]): string => tagKeyPrefix + kind + tags.map((tag) => tag.toString(36)).join()
   const keys = [...tables].map(([table, columns]) => keyOf('t', [table, ...columns]))
-  const all = [...values]
-  for (let at = 0; at < all.length; at += tagsPerKeyMax) keys.push(keyOf('v', all.slice(at, at + tagsPerKeyMax)))
+  if (values.size > 0) keys.push(keyOf('v', [...values]))
   return keys
 }
 

@@ -31,7 +31,7 @@ export interface AgentOperationsDependencies {
   readonly readiness: () => Readiness
 }
 
-export function agentOperations(dependencies: AgentOperationsDependencies): Omit<Required<Operations>, 'routes' | 'deliver'> {
+export function agentOperations(dependencies: AgentOperationsDependencies): Omit<Operations, 'routes' | 'deliver'> {
   const { options, membership, partitions, router, problems, queries, readiness } = dependencies
   const { databases } = options.definition
   const isDatabaseDown = (index: number): boolean => partitions.nodes.every(({ unreachable }) => unreachable.includes(index))

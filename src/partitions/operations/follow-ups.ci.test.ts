@@ -1,7 +1,7 @@
 /** Tests the search for follow-ups, and the actions on failing calls, in an app with partitions. */
 import { expect, test } from 'vitest'
 import { z } from 'zod'
-import { codeOf, temporaryFolder } from '../../../test/support/apps.ts'
+import { temporaryFolder } from '../../../test/support/apps.ts'
 import { accept, command, defineApp, followUp } from '../../entries/index.ts'
 import type { Operations } from '../../link/contract.ts'
 import { accountIn, start } from '../../../test/support/partitions/bank.ts'
@@ -34,14 +34,14 @@ test('finds, retries and gives up the failing calls of any partition', async () 
   expect(await app.deadLetters.list()).toMatchObject([{ input: JSON.stringify({ account: givenUp }) }])
 })
 
-/** An owner with these matches, whose pages each cover `reach` numbers. Without `reach`, it runs 0.4.0. */
-const ownerWith = (numbers: readonly number[], reach?: number): Partial<Operations> => ({
+/** An owner with these matches, whose pages each cover `reach` numbers. */
+const ownerWith = (numbers: readonly number[], reach: number): Partial<Operations> => ({
   async followUps({ after, limit }) {
-    const end = after + (reach ?? 100)
+    const end = after + reach
     const found = numbers.filter((number) => number > after && number <= end).slice(0, limit)
     const next = found.length === limit ? (found.at(-1) as number) : end < 100 ? end : null
     const followUps = found.map((number) => ({ number }) as never)
-    return { followUps, total: 0, schedules: [], isPerformPaused: false, ...(reach !== undefined && { next }) }
+    return { followUps, total: 0, schedules: [], isPerformPaused: false, next }
   },
 })
 const listOf = (...scripts: Partial<Operations>[]) =>
@@ -49,12 +49,8 @@ const listOf = (...scripts: Partial<Operations>[]) =>
     .followUps
 
 test('skips no match of a partition that searches more slowly than the others', async () => {
-  const list = listOf(ownerWith([60, 90], 100), ownerWith([31, 61], 10), ownerWith([2, 95]))
+  const list = listOf(ownerWith([60, 90], 100), ownerWith([31, 61], 10), ownerWith([2, 95], 100))
   const numbers = (...values: number[]) => values.map((number) => ({ number }))
   expect(await list({ after: 0, limit: 3 })).toMatchObject({ followUps: numbers(2, 31, 60), next: 60 })
   expect(await list({ after: 60, limit: 3 })).toMatchObject({ followUps: numbers(61, 90, 95), next: null })
-})
-
-test('refuses a search for a key while a partition runs 0.4.0', async () => {
-  expect(await codeOf(listOf(ownerWith([], 100), ownerWith([1]))({ after: 0, limit: 3, key: 'k' }))).toBe('route-unknown')
 })

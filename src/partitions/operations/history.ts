@@ -48,7 +48,7 @@ export const historyOperations = (owners: Owners, ownQueries: () => readonly Que
     },
   }) satisfies Partial<Operations>
 
-/** Leaves out the partitions that do not respond, and those whose owners run a release without the operation. */
+/** Leaves out the partitions that do not respond. */
 async function askAvailable<Result>(owners: Owners, request: OwnerRequest<Result>, options?: RequestOptions) {
   const results = await Promise.allSettled(owners.askEach(request, options))
   for (const each of results)
@@ -188,7 +188,7 @@ export function mergeSamples(lists: readonly (readonly ActivitySample[])[], afte
     .sort(([a], [b]) => a - b)
     .map(([at, same]) => {
       const total = (field: 'committed' | 'rejected' | 'failed' | 'refused' | 'backlog' | 'roomSize'): number =>
-        rounded(sumOf(same, (each) => each[field] ?? 0))
+        rounded(sumOf(same, (each) => each[field]))
       return {
         at,
         committed: total('committed'),
@@ -204,7 +204,7 @@ export function mergeSamples(lists: readonly (readonly ActivitySample[])[], afte
         ),
         backlog: total('backlog'),
         roomSize: total('roomSize'),
-        roomMs: Math.max(...same.map(({ roomMs = 0 }) => roomMs)),
+        roomMs: Math.max(...same.map(({ roomMs }) => roomMs)),
       }
     })
 }

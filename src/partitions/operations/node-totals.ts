@@ -19,12 +19,12 @@ const tenantsMax = 5
 /** Returns a function that sends a request to each of the node's partitions. A silent process has at most one request waiting. */
 export function localReader<Result>(
   partitions: NodePartitions,
-  request: (process: Required<Operations>) => Promise<Result>,
+  request: (process: Operations) => Promise<Result>,
 ): () => Promise<Result[]> {
   const refreshes = new WeakMap<LocalPartition, Coalescer<unknown>>()
   const responses = new WeakMap<LocalPartition, [Result]>()
   const read = async (local: LocalPartition): Promise<Result[]> => {
-    const operations = local.link?.operations as Required<Operations> | undefined
+    const operations = local.link?.operations
     if (operations === undefined) return []
     const refresh = refreshes.get(local) ?? new Coalescer<unknown>(async () => responses.set(local, [await request(operations)]))
     refreshes.set(local, refresh)
@@ -58,13 +58,10 @@ export const totalStatus = (all: readonly OwnerStatus[]): Omit<OwnerStatus, 'sta
 /** Rates and counts are added up. Each age and each limit is that of the worst partition, because alerts use them. */
 export function totalHealth(all: readonly OwnerHealthMetrics[]): OwnerHealthMetrics | null {
   if (all.length === 0) return null
-  const groups = <Item>(read: (each: OwnerHealthMetrics) => readonly Item[] | undefined, keyOf: (item: Item) => string) => [
-    ...groupBy(
-      all.flatMap((each) => read(each) ?? []),
-      keyOf,
-    ).values(),
+  const groups = <Item>(read: (each: OwnerHealthMetrics) => readonly Item[], keyOf: (item: Item) => string) => [
+    ...groupBy(all.flatMap(read), keyOf).values(),
   ]
-  const followUps = all.flatMap((each) => each.followUps ?? [])
+  const followUps = all.map((each) => each.followUps)
   const logs = all.flatMap(({ log }) => log ?? [])
   // Every partition reads the whole log, so a sum would count each message several times.
   const behind = logs.flatMap((log) => log.behind ?? [])
@@ -76,7 +73,7 @@ export function totalHealth(all: readonly OwnerHealthMetrics[]): OwnerHealthMetr
     batchMs: maxOf(all, ({ batchMs }) => batchMs),
     commitMs: maxOf(all, ({ commitMs }) => commitMs),
     unparkedMs: maxOf(all, ({ unparkedMs }) => unparkedMs),
-    room: { size: sumOf(all, ({ room }) => room?.size ?? 0), oldestMs: maxOf(all, ({ room }) => room?.oldestMs ?? 0) },
+    room: { size: sumOf(all, ({ room }) => room.size), oldestMs: maxOf(all, ({ room }) => room.oldestMs) },
     held: groups(
       ({ held }) => held,
       ({ table }) => `${table}`,
@@ -96,7 +93,7 @@ export function totalHealth(all: readonly OwnerHealthMetrics[]): OwnerHealthMetr
       ...addUp(followUps),
       lateMs: maxOf(followUps, ({ lateMs }) => lateMs),
       performing: groups(
-        (each) => each.followUps?.performing,
+        (each) => each.followUps.performing,
         ({ command }) => command,
       ).map((same) => addUp(same)),
       isPerformPaused: followUps.some(({ isPerformPaused }) => isPerformPaused),

@@ -143,7 +143,19 @@ describe('with scripted owners', () => {
 
 it('counts each partition once in every second of the activity, although the times of the samples drift', () => {
   const samplesAt = (committed: number, times: readonly number[]) =>
-    times.map((at) => ({ at, committed, rejected: 0, failed: 0, refused: 0, p50Ms: 1, p99Ms: committed, batchSize: 1, backlog: 0 }))
+    times.map((at) => ({
+      at,
+      committed,
+      rejected: 0,
+      failed: 0,
+      refused: 0,
+      p50Ms: 1,
+      p99Ms: committed,
+      batchSize: 1,
+      backlog: 0,
+      roomSize: 0,
+      roomMs: 0,
+    }))
   const lists: ActivitySample[][] = [samplesAt(10, [1_999, 3_001, 3_999, 5_001]), samplesAt(5, [1_500, 2_500, 3_500, 4_500])]
   expect(mergeSamples(lists, 1_000)).toMatchObject([2_000, 3_000, 4_000].map((at) => ({ at, committed: 15, p99Ms: 10 })))
 })

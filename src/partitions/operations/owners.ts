@@ -9,7 +9,7 @@ import { withTimeout } from '../../std/async/timeout.ts'
 import { HeadraceError, headraceErrorOf } from '../../std/errors/errors.ts'
 import type { Router } from '../router.ts'
 
-export type OwnerRequest<Result> = (owner: Required<Operations>, index: number) => Promise<Result>
+export type OwnerRequest<Result> = (owner: Operations, index: number) => Promise<Result>
 
 export interface RequestOptions {
   readonly timeoutMs?: number
@@ -59,7 +59,7 @@ export class Owners {
       if (outage !== null) throw unavailable(outage)
       if (link?.state !== 'owned') continue
       try {
-        return await withTimeout(request(link.operations as Required<Operations>, index), until - performance.now(), throwTimeout)
+        return await withTimeout(request(link.operations, index), until - performance.now(), throwTimeout)
       } catch (thrown) {
         const error = headraceErrorOf(thrown, 'app-failed')
         if (error.status < 500 || error.code === 'partition-unavailable') throw error

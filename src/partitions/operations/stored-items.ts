@@ -7,7 +7,7 @@
 import type { DeadLetterPage } from '../../home/contract.ts'
 import type { ListedDeadLetter, Operations, RedrivePage } from '../../link/contract.ts'
 import type { Agenda, FollowUpList, FollowUpRef, FollowUpSearch, FollowUpView } from '../../link/follow-up-contract.ts'
-import { fillPage, readPage } from '../../link/follow-up-pages.ts'
+import { fillPage } from '../../link/follow-up-pages.ts'
 import { listLimitMax } from '../../owner/follow-ups/inspect.ts'
 import { unknownEventError } from '../../owner/operator-requests.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -64,9 +64,9 @@ export function storedItemOperations(owners: Owners, mayHaveMoved: boolean) {
 const shareOf = ({ count }: Owners, total: number): number => Math.min(total, Math.ceil((2 * total) / count))
 
 /** The merged page is complete only up to the lowest number at which the page of a partition has ended early. */
-async function searchPartitions(owners: Owners, search: FollowUpSearch): Promise<Required<FollowUpList>> {
+async function searchPartitions(owners: Owners, search: FollowUpSearch): Promise<FollowUpList> {
   const share = { ...search, limit: shareOf(owners, search.limit) }
-  const pages = await owners.askAll((owner) => readPage(share, (rest) => owner.followUps(rest)))
+  const pages = await owners.askAll((owner) => owner.followUps(share))
   const end = Math.min(...pages.map(({ next }) => next ?? Number.POSITIVE_INFINITY))
   const followUps = pages.flatMap((page) => page.followUps.filter(({ number }) => number <= end)).sort((a, b) => a.number - b.number)
   return { followUps, next: Number.isFinite(end) ? end : null, ...totalsOf(pages) }
@@ -128,7 +128,7 @@ async function partitionOfName(owners: Owners, ref: FollowUpRef): Promise<number
   throw new HeadraceError('parameter-invalid', `Several partitions have a follow-up with this name. Use one of their numbers: ${numbers}.`)
 }
 
-function totalsOf<List extends Omit<FollowUpList, 'followUps'>>(lists: readonly List[]) {
+function totalsOf<List extends Omit<FollowUpList, 'followUps' | 'next'>>(lists: readonly List[]) {
   return {
     total: sumOf(lists, ({ total }) => total),
     schedules: lists.flatMap<List['schedules'][number]>(({ schedules }) => schedules).sort((a, b) => (a.name < b.name ? -1 : 1)),

@@ -132,6 +132,12 @@ export const errorTable = Object.freeze({
     'Another node has this name',
     'Give each node that shares home a unique name, or leave the name unset.',
   ),
+  'node-version-differs': entry(
+    503,
+    true,
+    'A node runs another version of Headrace',
+    'Stop all nodes of the old version first, and then start the new nodes. Use the command line of the version that the nodes run.',
+  ),
   'node-alone': entry(
     409,
     false,

@@ -176,7 +176,7 @@ class RunningTestApp extends HeadraceApp implements TestApp {
     }
     const clock = new TestClock(now ?? Date.now)
     const performs = new Map<string, Perform<never, unknown, never>>()
-    const cancelChecker = new TestCancelChecker(async (name) => (await this.link.operations.findNamed?.(name)) ?? [])
+    const cancelChecker = new TestCancelChecker((name) => this.link.operations.findNamed(name))
     const idleUntilByPartition: (() => number | null)[] = []
     // All partitions are asked in one turn of the event loop, so no follow-up can move from one to another unseen.
     clock.follow(() => {

@@ -179,10 +179,10 @@ describe.skipIf(missing !== null)(`stored data${missing === null ? '' : ` (${mis
     expect(await runSql(STOCK, 'select gid from pg_prepared_xacts where database = current_database()')).toEqual([])
   })
 
-  test('of a journal is shown by headrace tx, with its decision, before the first start', async () => {
+  test('of a journal is refused by headrace tx before the first start, because only the journal has its decisions', async () => {
     const data = await loadStoredApp('0.1.0', 'postgres')
     const listed = onlyDocument(await headrace(['tx', 'ls', file('app.ts'), '--json'], data))
-    expect(JSON.stringify(listed)).toMatch(/"home":"journal".*"commit"/)
+    expect(listed).toMatchObject({ error: { code: 'data-missing', hint: expect.stringContaining('Start the app once') as string } })
     await expectDataIntact(data)
   })
 })

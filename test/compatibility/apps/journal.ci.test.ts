@@ -25,6 +25,8 @@ const files = (): Promise<StoredApp> => loadStoredApp('0.1.0', 'files')
 /** Returns the format number of the journal. Release 0.1.0 opens only format 2. */
 const formatOf = ({ dataDir }: StoredApp): unknown => rowsIn(dataDir, 'journal', "select value from meta where name = 'format'")[0]
 
+const notImported = { code: 'data-missing', hint: expect.stringContaining('Start the app once') as string }
+
 function notices(): string[] {
   const messages: string[] = []
   onTestFinished(listen('headrace:notice', (notice) => isMachineNotice(notice) || messages.push(notice.message)))
@@ -62,15 +64,12 @@ async function withManyOutcomes(): Promise<StoredApp> {
   return data
 }
 
-test('an outcomesMax that the journal had already reached is not enforced until the app changes the value', async () => {
+test('a journal is not imported if its outcomes would come too close to outcomesMax', async () => {
   const data = await withManyOutcomes()
-  for (const id of ['one', 'two']) {
-    const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 9_000 })
-    expect(await app.submit(buy, inputs.sold, { id })).toMatchObject({ status: 'committed' })
-    await app.stop()
-  }
-  const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 9_001 })
-  await expect(app.submit(buy, inputs.sold, { id: 'three' })).rejects.toMatchObject({ code: 'queue-full' })
+  await expect(startStoredApp(data, {}, { outcomesMax: 9_000 })).rejects.toThrow('raise it to at least 18012')
+  expect([formatOf(data), homesIn(data.dataDir)]).toEqual([2, []])
+  const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 18_012 })
+  expect(await app.submit(buy, inputs.sold, { id: 'new' })).toMatchObject({ status: 'committed' })
 })
 
 test('the debug log reports a resent order as repeated', async () => {
@@ -111,16 +110,11 @@ test('a stop during the import leaves the journal usable by 0.1.0', async () => 
   await expectDataIntact(data)
 })
 
-test('the command line reads a journal before the first start', async () => {
-  const { dataDir, answers } = await files()
-  expect((await localDeadLetters(dataDir).list({ after: 4, limit: 9 })).deadLetters).toMatchObject([{ position: 5, id: 'skipped' }])
-  expect(await localOutcome(dataDir, { command: 'order.buy', tenant: 'acme', id: 'acme' })).toEqual(answers.acme)
-  expect(await localOutcome(dataDir, { command: 'order.buy', tenant: 'default', id: 'waiting-1' })).toMatchObject({
-    status: 'pending',
-    position: 12,
-  })
-  expect(await localOutcome(dataDir, { command: 'order.buy', tenant: 'default', id: 'acme' })).toBeNull()
-  await expect(findHomeFiles(dataDir)).rejects.toThrow('has the journal of an earlier version')
+test('the command line says to start the app before it reads a journal', async () => {
+  const { dataDir } = await files()
+  await expect(localDeadLetters(dataDir).list({ after: 4, limit: 9 })).rejects.toMatchObject(notImported)
+  await expect(localOutcome(dataDir, { command: 'order.buy', tenant: 'acme', id: 'acme' })).rejects.toMatchObject(notImported)
+  await expect(findHomeFiles(dataDir)).rejects.toMatchObject(notImported)
 })
 
 describe('startup fails, and creates no home, when', () => {
@@ -277,22 +271,12 @@ describe('after a version that ignored the journal has run', () => {
     tamper(data.dataDir, 'journal', 'alter table hidden rename to meta')
   }
 
-  test("an outcomesMax that the journal's ids would exceed does not cause commands to be refused", async () => {
-    const data = await withManyOutcomes()
-    tamper(data.dataDir, 'journal', 'delete from redo')
-    await ignoring(data, ({ app, buy }) => app.submit(buy, inputs.refused, { id: 'other' }))
-    const { app, buy } = await startStoredApp(data, {}, { outcomesMax: 9_000 })
-    expect(await app.submit(buy, inputs.refused, { id: 'new' })).toMatchObject({ status: 'rejected' })
-  })
-
   test("a home that has accepted no command is replaced by the journal's data", async () => {
     const data = await files()
     await ignoring(data, async () => null)
-    expect((await localDeadLetters(data.dataDir).list({ after: 0, limit: 9 })).deadLetters).toHaveLength(2)
+    await expect(localDeadLetters(data.dataDir).list({ after: 0, limit: 9 })).rejects.toMatchObject(notImported)
     const { app } = shop(data.environment)
-    const seen = await openAppHome(app, homeOptionsOf(app, { participants: [] }, data.dataDir), undefined)
-    await seen?.close()
-    expect(seen?.log.name).toBe('journal')
+    await expect(openAppHome(app, homeOptionsOf(app, { participants: [] }, data.dataDir), undefined)).rejects.toMatchObject(notImported)
     await expectDataIntact(data)
   })
 

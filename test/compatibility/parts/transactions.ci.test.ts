@@ -103,7 +103,7 @@ describeOn(['postgres', 'mariadb'], 'the tables of coordinators', () => {
     const release = '0.1.0'
     const hasHome = async (url: string) => (await runSql(url, "select from pg_tables where tablename = 'headrace_home'")).length === 1
 
-    it('are upgraded by concurrent participants but not by a check, and expose new epochs to a 0.1.0 process', async () => {
+    it('are upgraded by concurrent participants but not by a check, and keep the epochs in their table', async () => {
       const url = await storedStock(release)
       const all = await Promise.all([1, 2, 3, 4].map(() => stockAt(url)))
       for (const stock of all) expect(await errorsOf(stock, true)).toEqual([])

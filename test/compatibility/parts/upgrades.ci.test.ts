@@ -9,7 +9,6 @@ import { sqliteQueue } from '../../../src/entries/sqlite.ts'
 import { createLocks } from '../../../src/components/lock/index.ts'
 import { createQueue, type Queue, type QueueEngine } from '../../../src/components/queue/index.ts'
 import { withQueues } from '../../../src/tools/cli/queue/open-topics.ts'
-import { needsUpgrade } from '../../../src/components/queue/sqlite/file.ts'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { runSql } from '../dumps.ts'
 import { deploymentOf } from '../releases.ts'
@@ -93,10 +92,12 @@ for (const name of ['sqlite', 'postgres'] as const)
   })
 
 describe('the upgrade of a SQLite queue file', () => {
-  it('is not run by the command line, because a process of the old release may still be using the file', async () => {
+  it('is run by the command line too', async () => {
     const file = storedFile(release, 'queues/queue.sqlite')
-    await expect(withQueues({ url: file }, async () => 0)).rejects.toMatchObject({ code: 'tables-outdated' })
-    expect(needsUpgrade(file)).toBe(true)
+    await withQueues({ url: file }, async (engine) => {
+      expect(await engine.topics?.()).toEqual(['open', 'orders'])
+      return 0
+    })
   })
 
   it("waits at most timeoutMs for another program's lock", async () => {
@@ -141,7 +142,7 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     expect(await queue.topics()).toEqual(['open', 'orders'])
   })
 
-  it('of a version 1 queue lets an open transaction on the queue finish, and still supports the calls of older nodes', async () => {
+  it('of a version 1 queue lets an open transaction on the queue finish, and keeps its messages', async () => {
     const url = await storedDatabase('0.2.0', 'queues/postgres.sql', 'postgres')
     const older = new pg.Client(url)
     await older.connect()
@@ -220,23 +221,18 @@ describeOn(['postgres'], 'an upgrade in PostgreSQL', () => {
     await raise()
   })
 
-  it.each(['orders', 'headrace_orders'])(
-    "does not start, and no statement is retried, when the user's table %s is missing",
-    async (table) => {
-      const url = await storedPostgres('transactions/stock.sql')
-      // Count the attempts with a sequence, because a rollback does not undo `nextval`.
-      const count = `nextval('runs'); perform from ${table}`
-      await runSql(
-        url,
-        `create sequence runs; create function audit() returns trigger language plpgsql as $$ begin perform ${count}; end $$;
+  it.each(['orders', 'headrace_orders'])("retries no statement when the user's table %s is missing", async (table) => {
+    const url = await storedPostgres('transactions/stock.sql')
+    // Count the attempts with a sequence, because a rollback does not undo `nextval`.
+    const count = `nextval('runs'); perform from ${table}`
+    await runSql(
+      url,
+      `create sequence runs; create function audit() returns trigger language plpgsql as $$ begin perform ${count}; end $$;
        create trigger audit before insert on headrace_decision for each row execute function audit()`,
-      )
-      const stock = closedAtEnd(await postgres('stock', { url, schema: `do $$ begin perform ${count}; end $$;` }).connect())
-      await expect(stock.decideAbort('gid', [])).rejects.toThrow(table)
-      await expect(stock.migrate()).rejects.toThrow(table)
-      expect(await runSql(url, "select last_value, to_regclass('headrace_home') as home from runs")).toEqual([
-        { last_value: '2', home: null },
-      ])
-    },
-  )
+    )
+    const stock = closedAtEnd(await postgres('stock', { url, schema: `do $$ begin perform ${count}; end $$;` }).connect())
+    await expect(stock.decideAbort('gid', [])).rejects.toThrow(table)
+    await expect(stock.migrate()).rejects.toThrow(table)
+    expect(await runSql(url, 'select last_value from runs')).toEqual([{ last_value: '2' }])
+  })
 })

@@ -18,7 +18,7 @@ export interface OperatorRecord {
 /** Visits the nodes until the history ends. */
 export function startOperator({ world, nodes, outside }: SimulationContext, record: OperatorRecord): void {
   const handleFailingCall = async (operations: Operations, random: Random): Promise<void> => {
-    const list = await operations.followUps?.({ after: 0, limit: 20, command: random.pick([undefined, 'task.fallback', 'task.blocking']) })
+    const list = await operations.followUps({ after: 0, limit: 20, command: random.pick([undefined, 'task.fallback', 'task.blocking']) })
     const [failing] = random.shuffle(list?.followUps.filter(({ lastFailure }) => lastFailure !== null) ?? [])
     if (failing === undefined) return
     const [operation, ids] = random.chance(0.5)
@@ -34,7 +34,7 @@ export function startOperator({ world, nodes, outside }: SimulationContext, reco
     if (deadLetters.length === 0) return
     for (const each of deadLetters) record.deadLetters.push({ ...each, id: each.id.slice(each.id.lastIndexOf('/') + 1) })
     world.log(`the operator redrives ${deadLetters.map(({ id }) => id).join(', ')}`)
-    if (random.chance(0.5)) await operations.redriveMany?.(deadLetters.map(({ position, diedAt }) => ({ position, diedAt })))
+    if (random.chance(0.5)) await operations.redriveMany(deadLetters.map(({ position, diedAt }) => ({ position, diedAt })))
     else for (const { position } of deadLetters) await operations.redrive(position)
   }
   // A fault may make any request fail, and a listed call may have moved on. The next visit finds the same dead letters.

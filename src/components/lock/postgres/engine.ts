@@ -343,8 +343,8 @@ class PostgresLockEngine implements LockEngine {
     } else if (version > lastVersion(tables)) {
       throw versionRefusal(tables, 'PostgreSQL', version)
     } else if (row['outdated'] === true && this.#setsUp) {
-      // Older SQL functions work, but may grant a lock to a disconnected waiter, or forget the place of a polling waiter. The
-      // version does not show them, because the script of an older release puts them back. Ignore a failure to replace the
+      // Outdated SQL functions work, but may grant a lock to a disconnected waiter, or forget the place of a polling waiter.
+      // The version does not show them, because a saved script can put them back. Ignore a failure to replace the
       // functions, because only the role that owns them can do so.
       await this.#query('renewing its functions', script(Math.min(renewalWaitMs, this.#timeoutMs))).catch(() => {})
     }

@@ -2,9 +2,6 @@
  * The lock protocol, implemented as PostgreSQL functions. Each call except an extension first locks the row of its key,
  * so these calls run one at a time per key. Batched calls run in one transaction, sorted by key.
  *
- * The function names contain the protocol version (1). Another version has its own functions, so nodes of both versions
- * can run during a rolling upgrade.
- *
  * A waiting client has one listening session, which holds an advisory lock on the client's number. If another session
  * can acquire that advisory lock, the client has stopped listening, and its waiter is skipped. (`NOTIFY` does not
  * report whether a session is listening.) `NOTIFY` is delivered at commit, so a woken waiter sees the change that woke
@@ -63,10 +60,7 @@ create table if not exists ${s}.headrace_lock_waiter (
   }
 }
 
-/**
- * Step 2 changes only a function, with which older releases work. They would refuse a higher version in the comment of the
- * first table, so that step is recorded on another table.
- */
+/** Step 2 is recorded in the comment of another table than the other steps. */
 function versionRecord(s: string): VersionRecord {
   const [first, other] = [commentRecord(`${s}.headrace_lock`), commentRecord(`${s}.headrace_lock_waiter`)]
   return { ...first, read: `greatest(${first.read}, ${other.read})`, write: (version) => (version === 2 ? other : first).write(version) }

@@ -11,8 +11,8 @@
  * `earliest`. `seq` is the sequence number of the last waiter. In a reply, `tokenBefore` is `last` before the call.
  *
  * In form x, the token is also the time of the grant. From that time, the lease lasts for `keep` minus the holder's
- * token retention time (`tokenMemoryMs`). The holder's client name ends with that retention time. If a client of
- * another Headrace release omits it, this client's retention time is assumed.
+ * token retention time (`tokenMemoryMs`). The holder's client name ends with that retention time. If a stored name
+ * lacks it, this client's retention time is assumed.
  *
  * Only form m uses additional keys:
  * - `:h` is a hash of the holders, from id to "permits token expiry".

@@ -6,8 +6,8 @@
  * first visible row. Only the relay that holds the lease receives rows, and it receives a delayed row only after the
  * delay has passed.
  *
- * The column `refused` of a dead letter contains the reason as JSON. If the column contains only an error code, an
- * earlier release abandoned the row after a transient error. Such a row is treated as pending.
+ * The column `refused` of a dead letter contains the reason as JSON. If the column contains only an error code, the
+ * row was abandoned after a transient error. Such a row is treated as pending.
  */
 import { randomInt } from 'node:crypto'
 import { asciiEncoding } from '../../../connections/postgres/server-encoding.ts'

@@ -7,8 +7,8 @@
  * - The time in `until_ms` has passed. This rule is needed because a process may not live long enough to watch the row
  *   for a whole lease period.
  *
- * The clocks of machines differ, while the database's clock is the same for all relays. However, relays of earlier
- * releases use their local clock. A relay therefore computes `until_ms` from the later of its local time and the
+ * The clocks of machines differ, while the database's clock is the same for all relays. However, a database may not
+ * report its time. A relay therefore computes `until_ms` from the later of its local time and the
  * database's time, and treats `until_ms` as passed only when it has passed on both clocks.
  */
 import type { Database, Row, SqlValue } from '../../../databases/contract.ts'

@@ -132,7 +132,6 @@ begin
   return query select t.n, t.partitions;
 end $$;
 
--- This is a separate function because running nodes of earlier releases call headrace_queue_declare.
 -- If p_reuses_ids is null, the topic keeps its current setting.
 create or replace function ${s}.headrace_queue_declare_reusing(p_name text, p_partitions integer, p_max bigint, p_groups text[], p_reuses_ids boolean)
 returns table (n integer, partitions integer, reuses_ids boolean) language plpgsql ${plannerSettings} as $$
@@ -198,7 +197,7 @@ begin
   select placed.ord, case when keeps then 0 when waits or kept then 1 else 2 end from placed order by placed.ord;
 end $$;
 ${scheduleFunctions(s)}
--- Only nodes of earlier releases call this function.
+-- Unused. Drop it with the next migration step, because the functions of a released step never change.
 -- Appends the message of a schedule for the time p_at, unless the schedule has already run for that time or a later time.
 -- If the partition is full, the time is not recorded. Returns the same states as headrace_queue_append, or 1 if the schedule has already run.
 create or replace function ${s}.headrace_queue_append_due(p_topic integer, p_partition integer, p_message json, p_schedule text, p_at bigint)

@@ -240,7 +240,7 @@ const diedUsOf = ({ deadLetterName, raw, eviction }: DeadLetterEntry): number =>
 const evictionMessage = ({ queue, reason }: Eviction): string =>
   `RabbitMQ removed the message from '${queue}' (${reason}). Its handler may never have run. Exempt the queues headrace:* from that policy, and redrive the message.`
 
-/** Returns null for names from earlier releases and other programs, which contain no timestamp. */
+/** Returns null for a name without a timestamp, such as one from another program. */
 function timeInName(name: string): number | null {
   const digits = /^d(\d{16})-/.exec(name)?.[1]
   return digits === undefined ? null : Number(digits)
@@ -248,7 +248,7 @@ function timeInName(name: string): number | null {
 
 /**
  * The name is a hash of the message if another program stored it without a name, or if the stored name starts with a
- * dash. Headrace 0.1.0 and 0.2.0 could give the same such name to several dead letters without a key.
+ * dash. Several stored dead letters without a key can have the same such name.
  */
 function nameOf(raw: ConsumeMessage): string {
   const name = headerText(raw, deadLetterNameHeader)

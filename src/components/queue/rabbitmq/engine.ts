@@ -148,7 +148,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
     await checkNotUpgrading(this, name, groups)
     const partitions = await findPartitions(this.consuming, this.options, name, groups)
     const isFirstFormat = await hasFirstFormat(this.consuming, this.options, name)
-    // The groups of a topic from version 0.1.0 lack some queues, unless a newer version has declared the topic since.
+    // The groups of a topic in the first format lack some queues until the topic is declared again.
     if (isFirstFormat) await declareTopic(this.consuming, this.options, { name, partitions, groups }, true)
     const reusesIds = await hasExchange(this.consuming, this.options, reusesIdsName(name))
     const topic = this.#topic(name, partitions, isFirstFormat)

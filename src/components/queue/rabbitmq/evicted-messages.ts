@@ -88,7 +88,7 @@ export async function countEvicted(connection: RabbitmqConnection, options: Reso
   }
 }
 
-/** A topic from an earlier release has no companion queues. */
+/** A topic with unguarded queues has no companion queues. */
 const isMissing = (error: unknown): boolean => HeadraceError.is(error) && error.code === 'topic-unknown'
 
 /**

@@ -76,7 +76,7 @@ export class IntakeRouter {
     }
     const dueBuffer = new DueBuffer((due) => due.forEach(forward), session.signal)
     try {
-      // This queue may be missing if the topic is from an earlier release, and was opened with `find`.
+      // This queue may be missing if the topic has not been upgraded, and was opened with `find`.
       await declareEvicted(channel, options, intakeName(name))
       await rejectEvicted(channel, options, intakeName(name))
       await brokerCall(options, 'setting the prefetch', channel.prefetch(intakePrefetch))

@@ -22,7 +22,7 @@ export const slots = Array.from({ length: spansMax }, (_, slot) => ({
  */
 export const scheduleFields: readonly string[] = [latestField, ...slots.flatMap((slot) => Object.values(slot))]
 
-/** The default rule, which earlier releases use too. It appends if a latest time is stored, and `at` is later. */
+/** The default rule. It appends if a latest time is stored, and `at` is later. */
 export const afterLatest =
   (at: number): ScheduleRule =>
   ({ [latestField]: latest = 0 }) => ({ appends: latest !== 0 && latest < at, changes: latest < at ? { [latestField]: at } : {} })

@@ -32,7 +32,7 @@ describe('the record of a schedule', () => {
     )
   })
 
-  it('keeps publishing after the first process, or a node of an earlier release, had a clock that was ahead', () => {
+  it('keeps publishing after the first process, or the default rule, had a clock that was ahead', () => {
     for (const ahead of [startRule(hourly, hour(900)), afterLatest(hour(900))])
       expect(appended(ahead, startRule(hourly, hour(0.1)), dueRule(hourly, hour(1)))).toEqual([false, false, true])
   })

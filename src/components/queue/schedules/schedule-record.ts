@@ -9,8 +9,8 @@
  * A *definition* is a cron expression with its time zone. The most recently used span comes first in the record, and
  * its definition is the active one. A new definition starts with an empty span.
  *
- * Nodes of earlier releases use only one field, the latest published time. That field is still maintained for them. If
- * it disagrees with the spans, a node of an earlier release has published.
+ * The record also stores the latest published time. The rule `afterLatest` writes only that field, and a stored record
+ * may have no other. If the field disagrees with the spans, it counts as a span of an unknown definition.
  */
 import { latestField, type ScheduleRecord, type ScheduleRule, slots, spansMax } from './schedule-contract.ts'
 import type { ScheduleTimes } from './schedule-times.ts'
@@ -22,9 +22,8 @@ interface Span {
   readonly to: number
 }
 
-/** The tolerated clock skew between processes that have different definitions, or run different releases. */
+/** The tolerated clock skew between processes that have different definitions. */
 const clockSkewMaxMs = 10 * 60_000
-/** Earlier releases did not store the definition. */
 const unknownDefinition = -1
 
 /**

@@ -31,7 +31,7 @@ for (const { title, isMissing, createStore } of queueEngines)
         clock,
         start,
         visit: async (...how: Parameters<typeof start>) => (await start(...how)).close(),
-        /** Reports a scheduled time to the engine in the way that a node of an earlier release does. */
+        /** Reports a scheduled time to the engine with the default rule, which stores no span. */
         async older(id: string): Promise<void> {
           const message = { partition: 0, key: 'k', id, headers: {}, body: '1', publishedAt: 1, availableAt: null }
           await (await own.engine.open('bills')).appendDue('bill', timeOf(id), message)
@@ -72,7 +72,7 @@ for (const { title, isMissing, createStore } of queueEngines)
       expect(await published()).toEqual(['2022-04-30T03:00', '2021-05-01T03:00'])
     })
 
-    it('continues from the record of an earlier release, and works together with nodes of that release', async () => {
+    it('continues from the record of the default rule, even if that rule is used again later', async () => {
       const { visit, older, published } = await staged()
       await older('2021-05-01T03:00')
       await visit('2021-05-02T12:00', '0 3 * * *')

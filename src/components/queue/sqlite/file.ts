@@ -1,6 +1,6 @@
 /** Opens a SQLite queue file, and creates or upgrades its tables in one transaction. */
 import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { openToRead, type SetUp } from '../../../connections/sqlite/file.ts'
+import type { SetUp } from '../../../connections/sqlite/file.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { SqliteWriter } from '../../../connections/sqlite/writer.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -31,16 +31,6 @@ export function openQueueFile(file: string, lifetime: Lifetime, cacheKiB: number
       `The upgrade of the queue in ${file} waited up to ${timeoutMs} ms for another program that has locked the file. Try again, or raise timeoutMs.`,
       { details: { database: file }, cause: error },
     )
-  }
-}
-
-export function needsUpgrade(file: string): boolean {
-  const database = openToRead(file)
-  try {
-    database.exec('pragma busy_timeout = 5000')
-    return isOutdated(database)
-  } finally {
-    database.close()
   }
 }
 

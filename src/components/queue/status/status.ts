@@ -57,7 +57,7 @@ async function readStatus(topic: QueueTopic, group: string, id: string, followed
   if (typeof queued === 'string') return { queued, status: hasEnded(status) ? status : unknownStatus }
   if (job !== queued.job) return { queued, status: job === followedJob && hasEnded(status) ? status : openStatus }
   if (status.state === 'open' || (status.state === 'done' && job === '')) return { queued, status }
-  // Consumers of version 0.2.0 do not write `death`.
+  // A stored status may lack `death`.
   const isLeaving = status.state === 'done' || (status.state === 'dead' && (death ?? queued.stay) === queued.stay)
   return { queued, isLeaving, status: isLeaving ? { ...openStatus, progress: status.progress } : openStatus }
 }

@@ -6,7 +6,7 @@
  * commit is lost, the transaction's commit marker determines the result, so the result of a write is never guessed.
  *
  * The encoding of a PostgreSQL database may lack some characters, so records and errors are stored there with JSON
- * escapes. An input is stored unchanged, because earlier releases compare its text. If the database refuses an input,
+ * escapes. An input is stored unchanged, because its text is compared. If the database refuses an input,
  * only the start of that run fails.
  */
 import { asciiEncoding, completeEncoding, type ServerEncoding, unescapedJson } from '../../../connections/postgres/server-encoding.ts'

@@ -1,8 +1,8 @@
 /**
  * Stores the high-water marks of `nextId` (`sql/id-reservation.ts`) for one branch.
  *
- * A mark is a row in the table of epochs, whose numbers also only rise. Every released version has that table, and the
- * app's account may already write it. The name of a mark has no slash, so it never equals the name of an epoch.
+ * A mark is a row in the table of epochs, whose numbers also only rise. So marks need no table and no
+ * privilege of their own. The name of a mark has no slash, so it never equals the name of an epoch.
  *
  * The branch locks the row at its first reservation, and writes the row once, at its end. A rollback to a savepoint
  * keeps the lock on an existing row, but would remove a row that the branch had inserted. So a missing row is inserted

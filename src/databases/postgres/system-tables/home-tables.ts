@@ -200,7 +200,7 @@ ${copyAccessSql('headrace_outcome_0', [...locatedTables, idPageTable])}
 alter table headrace_home add column newer_owner text, add constraint headrace_home_needs_newer_headrace check (newer_owner = owner);
 `
 
-/** Migration step 4. Creates the table of follow-ups. Nodes of version 0.3.0 ignore the table, and can still own home. */
+/** Migration step 4. Creates the table of follow-ups. */
 export const followUpsSql = `
 -- Follow-ups, by the time at which they are due. A follow-up without a due time has been accepted as a command.
 create table headrace_follow_up (

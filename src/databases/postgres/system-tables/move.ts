@@ -1,6 +1,6 @@
 /**
  * Describes Headrace's own tables for `headrace migrate --schema`, which moves them to another schema. The move is
- * refused while running nodes are detected, because nodes of an older Headrace version would not find the moved tables.
+ * refused while running nodes are detected, because their statements would fail on the moved tables.
  */
 import type { MovableTables, Run } from '../../../connections/postgres/move-tables.ts'
 import { hasTables, inSchema, nameLiteral } from '../../../connections/postgres/schema.ts'

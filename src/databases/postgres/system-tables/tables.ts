@@ -25,11 +25,7 @@ const homeVersionWrites: Readonly<Record<number, string>> = {
   4: "update headrace_meta set value = 4 where name = 'home';",
 }
 
-/**
- * Stores the version of the home tables in a separate row of `headrace_meta`, which Headrace 0.2.0 does not read. Nodes
- * of 0.2.0 can therefore still start and take over until a newer node has been the owner. From then on, a constraint
- * from migration step 2 refuses them.
- */
+/** Stores the version of the home tables in a separate row of `headrace_meta`, because only a home needs their steps. */
 const versionRecord: VersionRecord = {
   ...versionInMeta,
   read: "(select max(value) from headrace_meta where name in ('tables', 'home'))",

@@ -2,10 +2,8 @@
  * Upgrades Headrace's tables in PostgreSQL from the layout of the first release. That layout also records its version
  * as 1. It stores the epochs in headrace_partition, and lacks the tables of home.
  *
- * The upgrade only adds objects. headrace_epoch is created as a view of headrace_partition, for two reasons:
- * - A prepared transaction holds locks on headrace_partition, so renaming the table would have to wait for recovery.
- * - Processes of the earlier release read headrace_partition, so an epoch that is raised in a copy of the table would
- *   not fence them out.
+ * The upgrade only adds objects. headrace_epoch is created as a view of headrace_partition, because a prepared
+ * transaction holds locks on headrace_partition. Renaming the table would have to wait for recovery.
  */
 import { tablePrivileges } from '../../sql/system-tables.ts'
 import { homeTablePrivilegesV1, homeTablesSql } from './home-tables.ts'
@@ -19,8 +17,6 @@ const addedPrivileges: Readonly<Record<string, readonly string[]>> = {
   headrace_epoch: tablePrivileges.headrace_epoch,
   ...homeTablePrivilegesV1,
 }
-
-export const mentionsAddedTable = (message: string): boolean => message.split(/\W+/).some((word) => Object.hasOwn(addedPrivileges, word))
 
 const grants = Object.entries(addedPrivileges).map(
   ([table, privileges]) => `    execute 'grant ${privileges.join(', ')} on ${table} to ' || account;`,

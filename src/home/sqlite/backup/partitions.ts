@@ -136,6 +136,6 @@ function copyLayouts(from: string, to: string, isWanted: (app: string) => boolea
 }
 
 function sumOf(all: readonly CopiedCounts[]): CopiedCounts {
-  const sum = (name: keyof CopiedCounts): number => all.reduce((total, counts) => total + (counts[name] ?? 0), 0)
+  const sum = (name: keyof CopiedCounts): number => all.reduce((total, counts) => total + counts[name], 0)
   return { outcomes: sum('outcomes'), waiting: sum('waiting'), dead: sum('dead'), followUps: sum('followUps') }
 }

@@ -39,7 +39,7 @@ const rangeRows = `(select number from headrace_follow_up where number > ?1 orde
 
 export class FollowUps {
   readonly #file: AppFile
-  /** False for the file of an earlier release that is opened without being migrated, as a backup is. */
+  /** False for a file that lacks the migration step and is opened without it: read-only, or as a backup. */
   readonly #hasTables: boolean
   size = 0
 

@@ -100,7 +100,7 @@ function toVersion1(dataDir: string): void {
   database.close()
 }
 
-test('a backup of a version 1 home stays at version 1, so that the older release can use it after a rollback', async () => {
+test('a backup of a version 1 home has its outcomes, and stays at version 1', async () => {
   const [dataDir, copy] = [newFolder(), join(newFolder(), 'backup')]
   const home = await openOn(dataDir, one)
   await fill(home, 1, 5_000)

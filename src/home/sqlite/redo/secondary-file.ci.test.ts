@@ -210,14 +210,6 @@ describe('compatibility with earlier releases', () => {
     await side.redo([{ changes: session.changeset(), batch: 2 }])
     expect(rows(side.file.database)).toEqual(['ann2', 'bob1', 'cat17', 'ticket1'])
   })
-
-  test('SQLite applies the redo as a plain changeset, as earlier releases do', async () => {
-    const earlier = new DatabaseSync(':memory:')
-    onTestFinished(() => earlier.close())
-    earlier.exec(schema)
-    expect(earlier.applyChangeset(await redoOf(await sideWith(schema), insert))).toBe(true)
-    expect(rows(earlier)).toEqual(['ann1', 'bob2', 'cat7', 'ticket1'])
-  })
 })
 
 describe('redo is refused, and changes nothing, when another program has', () => {

@@ -23,7 +23,7 @@ import { type Prepare, quoted } from './replay-table-metadata.ts'
 
 /**
  * A changeset stores the rowids and AUTOINCREMENT counters as rows of this table, which does not exist in any file.
- * Earlier releases skip the table when they replay redo, and do not write it.
+ * A stored changeset may lack these rows.
  */
 const numbersTable = 'headrace_numbers'
 const counterTable = 'sqlite_sequence'

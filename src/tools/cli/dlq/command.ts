@@ -190,15 +190,8 @@ function listEach(terminal: Terminal, options: Options, { deadLetters, more }: D
 
 /** Dead events need an operator's attention too. */
 async function mentionDeadEvents(terminal: Terminal, options: Options): Promise<number> {
-  const found = await readerOf(options)
-    .listEvents({ after: 0, limit: 1 })
-    .catch((error: unknown) => {
-      // An owner that runs an earlier release does not support dead events.
-      if (error instanceof CliError) return null
-      throw error
-    })
-  if (found?.deadEvents[0] !== undefined)
-    terminal.print(terminal.style('yellow', 'There are dead events: headrace dlq ls --events lists them.'))
+  const { deadEvents } = await readerOf(options).listEvents({ after: 0, limit: 1 })
+  if (deadEvents.length > 0) terminal.print(terminal.style('yellow', 'There are dead events: headrace dlq ls --events lists them.'))
   return exitCodes.ok
 }
 

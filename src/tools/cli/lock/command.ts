@@ -39,7 +39,7 @@ export function addLock(program: Command): void {
 
   addEngineOptions(group.command('ls').description('list the locks that are held or have waiters, by key'))
     .option('--max <n>', 'maximum number of locks to list', integerParser(1, 100_000), 1_000)
-    .option('--scan', 'Redis: scan all keys, to also find locks taken by earlier releases')
+    .option('--scan', 'Redis: scan all keys, to also find locks that are missing from the index')
     .addHelpText('after', exitCodesHelp)
     .action(wrapAction<ListFlags>(async ({ terminal, options }) => (await import('./actions.ts')).list(terminal, options)))
 

@@ -1,12 +1,10 @@
 /** The last step of `headrace migrate`: moves the home of an app from its file to the PostgreSQL database that the app names as home. */
 import { statSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { limitTable } from '../../../app/options.ts'
 import type { Finding } from '../../../databases/participant-contract.ts'
 import type { HomeCounts, HomeOptions } from '../../../home/contract.ts'
 import { moveHome } from '../../../home/move/move.ts'
 import { type MoveOptions, type MovePlan, planMove } from '../../../home/move/plan.ts'
-import { readHomeSummary } from '../../../home/sqlite/read-only-home.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { pluralize } from '../../../std/text/format.ts'
 import { shellOperand } from '../../../std/text/shell-quoting.ts'
@@ -26,7 +24,6 @@ export interface MoveResult {
 export interface MoveStep {
   /** The reason why this run does not move home, as a finding without a message. Null if this run may move home. */
   readonly postponed: Pick<Finding, 'level' | 'remedy'> | null
-  readonly outcomesMax: number
 }
 
 /** Returns null if the app has no home to move. `homeOptions.dataDir` may be the path of the home file. */
@@ -37,7 +34,7 @@ export async function moveIfPending(terminal: Terminal, homeOptions: HomeOptions
   try {
     const plan = await planMove(options)
     if (plan === null) return null
-    if (plan.state === 'pending' && step.postponed === null) return await move(terminal, plan.path, options, step)
+    if (plan.state === 'pending' && step.postponed === null) return await move(terminal, plan.path, options)
     return { state: plan.state, file: plan.path, counts: null, error: null, findings: [{ name: 'move', ...describe(plan, step) }] }
   } catch (error) {
     if (!HeadraceError.is(error)) throw error
@@ -55,15 +52,14 @@ function describe({ state, path }: MovePlan, { postponed }: MoveStep): Omit<Find
   }
 }
 
-async function move(terminal: Terminal, path: string, options: MoveOptions, { outcomesMax }: MoveStep): Promise<MoveResult> {
-  const isLegacyLimit = readHomeSummary(path, true)?.firstOutcomesMax === outcomesMax
+async function move(terminal: Terminal, path: string, options: MoveOptions): Promise<MoveResult> {
   let done = 0
   const shown: { stop(): void }[] = []
   const { counts, isCopy } = await moveHome(path, options, (rows, total) => {
     done = rows
     if (shown.length === 0) shown.push(showProgress(terminal, 'moving', total, () => ({ done, remark: '' })))
   }).finally(() => shown[0]?.stop())
-  const { outcomes, waiting, dead, events, deadEvents = 0, followUps = 0 } = counts
+  const { outcomes, waiting, dead, events, deadEvents, followUps } = counts
   const moved = [
     pluralize(outcomes, 'outcome'),
     pluralize(waiting, 'waiting command'),
@@ -78,13 +74,6 @@ async function move(terminal: Terminal, path: string, options: MoveOptions, { ou
       level: 'warning',
       message: 'The file was a copy, so perform stays paused.',
       remedy: 'If this is the live app, start it and run: headrace scheduled allow-perform',
-    })
-  if (isLegacyLimit && outcomesMax < limitTable.outcomesMax.default)
-    findings.push({
-      name: 'outcomesMax',
-      level: 'warning',
-      message: `outcomesMax is still ${outcomesMax}, as in version 0.1.0. A home in PostgreSQL refuses new commands at this limit.`,
-      remedy: 'Remove the option, unless you want this limit.',
     })
   return { state: 'moved', file: path, counts, error: null, findings }
 }

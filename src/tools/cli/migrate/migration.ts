@@ -130,7 +130,7 @@ async function moveHome(
   if (check === true) postponed = { level: 'error', remedy: 'Stop the app, and run headrace migrate without --check.' }
   else if (only !== undefined) postponed = { level: 'warning', remedy: 'Stop the app, and run headrace migrate without --only.' }
   const { moveIfPending } = await import('./home-move.ts')
-  const result = await moveIfPending(terminal, options, { postponed, outcomesMax: definition.options.outcomesMax })
+  const result = await moveIfPending(terminal, options, { postponed })
   if (result === null) return null
   terminal.print(`${terminal.style('bold', handle.name)}  ${terminal.style('dim', 'home of the app')}`)
   const { error, findings } = result

@@ -1,7 +1,8 @@
-/** Tests how `headrace nodes` displays the list of nodes that a server returns. */
+/** Tests what the command line does with the list of nodes that a server returns. */
 import { fastify } from 'fastify'
 import { expect, test } from 'vitest'
 import { headrace } from '../../../../test/cli/headrace.ts'
+import { version } from '../../../process/package-info.ts'
 
 test('a standby node is shown as standby, regardless of the lag that it reports', async ({ onTestFinished }) => {
   const server = fastify()
@@ -20,4 +21,16 @@ test('a standby node is shown as standby, regardless of the lag that it reports'
     ['web-2', 'ready', 'standby', '0.4.0', '–'],
     [''],
   ])
+})
+
+test('a subcommand refuses a node of another version before it acts', async ({ onTestFinished }) => {
+  const server = fastify()
+  onTestFinished(() => server.close())
+  let drops = 0
+  server.get('/admin/nodes', async () => ({ nodes: [{ name: 'web-1', state: 'ready', version: '0.4.0' }] }))
+  server.post('/admin/dead-letters/1/drop', async () => ({ position: 1, done: 'drop', drops: ++drops }))
+  const url = await server.listen({ host: '127.0.0.1', port: 0 })
+  const { code, stderr } = await headrace(['dlq', 'drop', '1', '--url', url])
+  expect([code, drops]).toEqual([1, 0])
+  expect(stderr).toContain(`runs Headrace 0.4.0, and this command line is Headrace ${version}`)
 })

@@ -1,4 +1,4 @@
-/** Opens the engine, the topics and the groups that a subcommand of `headrace queue` works on. Nothing is created or upgraded. */
+/** Opens the engine, the topics and the groups that a subcommand of `headrace queue` works on. Nothing is created. */
 import { parseEngineUrl } from '../../../components/engines/engine-url.ts'
 import { queueEngineFromUrl, queueEngines } from '../../../components/engines/open-engine.ts'
 import type { QueueEngine, QueueTopic } from '../../../components/queue/contract.ts'
@@ -17,7 +17,8 @@ const callTimeoutMs = 10_000
 export async function withQueues(flags: QueueFlags, run: (engine: QueueEngine) => Promise<number>): Promise<number> {
   const { url, schema } = flags
   const { engine: kind, file } = parseEngineUrl(url, 'queues', queueEngines)
-  if (kind === 'sqlite') await requireCurrentQueue(file)
+  // Opening a SQLite queue would create its tables.
+  if (kind === 'sqlite') await requireTables(file, ['topic', 'place', 'message'], 'queues', 'sqliteQueue({ file })')
   const engine = await queueEngineFromUrl(url, { make: false, timeoutMs: callTimeoutMs, ...(schema === undefined ? {} : { schema }) })
   try {
     return await run(engine)
@@ -26,16 +27,6 @@ export async function withQueues(flags: QueueFlags, run: (engine: QueueEngine) =
   } finally {
     await engine.close()
   }
-}
-
-/** Opening a SQLite queue creates or upgrades its tables, so a subcommand checks the file first. */
-async function requireCurrentQueue(file: string): Promise<void> {
-  await requireTables(file, ['topic', 'place', 'message'], 'queues', 'sqliteQueue({ file })')
-  if ((await import('../../../components/queue/sqlite/file.ts')).needsUpgrade(file))
-    throw new HeadraceError(
-      'tables-outdated',
-      `The queue in ${file} was created by an earlier release, which could no longer open the file if this command upgraded it. Open the queue once with your program: see docs/operate/upgrading.md.`,
-    )
 }
 
 /** "Not found" and "not supported" are no failures of the engine, so they get exit code 1. An invalid topic is a usage error. */

@@ -57,12 +57,7 @@ async function restore(terminal: Terminal, { data, replace }: Options, folder: s
       `These files already exist: ${existingFiles.join(', ')}. Nothing was changed.`,
       'Copy them elsewhere and pass --replace, which deletes them. Or pass --data with another folder.',
     )
-  const {
-    outcomes,
-    waiting,
-    dead,
-    followUps = 0,
-  } = await withCopyProgress(terminal, (onProgress) =>
+  const { outcomes, waiting, dead, followUps } = await withCopyProgress(terminal, (onProgress) =>
     homes.length === 1 ? restoreApp(files, onProgress) : restorePartitions(homes, folder, data, onProgress),
   )
   terminal.printJson({ files: files.map(({ name, path }) => ({ name, path })), outcomes, waiting, dead, followUps })

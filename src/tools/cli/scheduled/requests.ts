@@ -1,7 +1,7 @@
 /** Calls the admin routes for follow-ups. */
 import type { FollowUpDocument, FollowUpListDocument } from '../../../edge/routes/follow-up-routes.ts'
 import type { FollowUpRef, FollowUpSearch } from '../../../link/follow-up-contract.ts'
-import { fillPage, readPage } from '../../../link/follow-up-pages.ts'
+import { fillPage } from '../../../link/follow-up-pages.ts'
 import { type RemoteOptions, requestNodeJson } from '../shell/node-requests.ts'
 
 export type Action = 'cancel' | 'retry' | 'give-up'
@@ -24,6 +24,6 @@ export async function requestPage(options: RemoteOptions, search: FollowUpSearch
     )
     return request(options, 'GET', `?${query.join('&')}`)
   }
-  const page = await fillPage(search, (rest) => readPage(rest, read))
+  const page = await fillPage(search, read)
   return { ...page, more: page.next !== null }
 }

@@ -89,6 +89,9 @@ export async function findHomeFiles(data: string): Promise<string[]> {
 async function findAnyHome(data: string): Promise<string> {
   requireReadable(data)
   const { homesIn, readHomeSummary } = await import('../../../home/sqlite/read-only-home.ts')
+  // The import replaces a home that has accepted no command.
+  const isDirectory = statSync(data, { throwIfNoEntry: false })?.isDirectory() === true
+  if (isDirectory && !homesIn(data).some((path) => readHomeSummary(path)?.isUsed)) await refusePendingJournal(data)
   const partitions = partitionFoldersIn(data)
     .flatMap((folder) => homesIn(join(data, folder)))
     .filter((path) => readHomeSummary(path)?.partitions !== undefined)
@@ -110,15 +113,6 @@ async function findAnyHome(data: string): Promise<string> {
       `The home in ${moved} has moved to PostgreSQL${readHomeSummary(moved, true)?.move === 'closed' ? ', unless its move was interrupted' : ''}.`,
       'A home in PostgreSQL is backed up with its database, and read through a running node. headrace migrate finishes an interrupted move.',
     )
-  const journal = await openLegacyJournal(data)
-  journal?.close()
-  if (journal !== null)
-    throw new CliError(
-      exitCodes.usage,
-      'data-missing',
-      `${data} has the journal of an earlier version, and no home yet.`,
-      'Start the app once to import the journal. To keep the data as it is now, copy the directory while no node runs.',
-    )
   throw new CliError(
     exitCodes.usage,
     'data-missing',
@@ -128,12 +122,10 @@ async function findAnyHome(data: string): Promise<string> {
 }
 
 async function fromEachHome<Result>(data: string, query: Query<Result>, forOutcomes = false): Promise<Result[]> {
-  requireReadable(data)
-  const journal = await openLegacyJournal(data)
-  const homes = journal === null ? await findHomeFiles(data) : [data]
+  const homes = await findHomeFiles(data)
   const results: Result[] = []
   for (const [index, path] of homes.entries()) {
-    const reader = journal ?? (await openHomeReader(path, forOutcomes))
+    const reader = await openHomeReader(path, forOutcomes)
     try {
       results.push(query(reader, index, homes.length))
     } finally {
@@ -155,25 +147,15 @@ async function openHomeReader(path: string, forOutcomes: boolean): Promise<HomeR
   }
 }
 
-/**
- * The first release stored its state in a journal. Returns null if there is none to import, or if a home has accepted a
- * command.
- */
-async function openLegacyJournal(data: string): Promise<HomeReader | null> {
-  const [{ readHomeSummary, homesIn }, { openPendingJournal }] = await Promise.all([
-    import('../../../home/sqlite/read-only-home.ts'),
-    import('../../../home/journal/open.ts'),
-  ])
-  const journal =
-    statSync(data, { throwIfNoEntry: false })?.isDirectory() === true && !homesIn(data).some((path) => readHomeSummary(path)?.isUsed)
-      ? openPendingJournal(data)
-      : null
-  if (journal === null) return null
-  return {
-    deadLetters: (after, limit) => [...journal.deadLetters(after, limit)].flat(),
-    deadEvents: () => [],
-    outcome: (id) => journal.outcome(id),
-    waitingPosition: (id) => journal.waiting(id),
-    close: () => journal.close(),
-  }
+/** Throws 'data-missing' if the directory has a journal of version 0.1.0 that no home has imported yet. */
+export async function refusePendingJournal(dataDir: string): Promise<void> {
+  const journal = (await import('../../../home/journal/open.ts')).openPendingJournal(dataDir)
+  if (journal === null) return
+  journal.close()
+  throw new CliError(
+    exitCodes.usage,
+    'data-missing',
+    `${dataDir} has the journal of an earlier version, which no home has imported yet.`,
+    'Start the app once to import the journal. To keep the data as it is now, copy the directory while no node runs.',
+  )
 }

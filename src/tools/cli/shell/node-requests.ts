@@ -3,6 +3,8 @@ import { fetchAdmin } from '../../../connections/admin/fetch-admin.ts'
 import { reasonOf as networkReasonOf } from '../../../client/network-error.ts'
 import { type Redirect, redirectAdvice, redirectOf, isCausedByRedirect } from '../../../client/redirect.ts'
 import { certificateTimeRemedy } from '../../../connections/tls.ts'
+import type { NodeStatus } from '../../../link/contract.ts'
+import { version } from '../../../process/package-info.ts'
 import { fieldOf, textFieldOf } from '../../../std/errors/thrown-values.ts'
 import { CliError, exitCodes } from './exit-codes.ts'
 
@@ -20,6 +22,8 @@ export interface RemoteReply {
 }
 
 const replyTimeoutMs = 10_000
+/** This is short, so that the doctor soon gets to a node whose app hangs. */
+const versionTimeoutMs = 2_000
 
 export const defaultUrl = 'http://127.0.0.1:8080'
 
@@ -86,6 +90,8 @@ export async function requestNodeJson<T>(
   path: string,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<T> {
+  // The list of nodes shows their versions, and an operator may have to drain the old nodes.
+  if (path.startsWith('/admin/') && !path.startsWith('/admin/nodes')) await refuseOtherVersion(options)
   const { status, text, redirect } = await requestNode(options, method, path, headers)
   let document: unknown
   try {
@@ -101,6 +107,26 @@ export async function requestNodeJson<T>(
   }
   if (status >= 400) throw problemError(options, path, status, document)
   return document as T
+}
+
+/** The URLs whose nodes have been asked for their version. */
+const checkedUrls = new Set<string>()
+
+/** A node of another version may ignore a parameter, such as a filter. If the node does not list the nodes, the next request reports why. */
+async function refuseOtherVersion({ url, adminToken }: RemoteOptions): Promise<void> {
+  if (checkedUrls.has(url)) return
+  const other = await fetchAdmin(`${url}/admin/nodes`, { token: adminToken, signal: AbortSignal.timeout(versionTimeoutMs) })
+    .then((response) => response.json() as Promise<{ readonly nodes: readonly NodeStatus[] }>)
+    .then(({ nodes }) => nodes.find((node) => node.state !== 'gone' && node.version !== version))
+    .catch(() => undefined)
+  if (other !== undefined)
+    throw new CliError(
+      exitCodes.failed,
+      'node-version-differs',
+      `The node '${other.name}' runs Headrace ${other.version}, and this command line is Headrace ${version}.`,
+      'Use the command line of the version that the node runs, or upgrade the nodes.',
+    )
+  checkedUrls.add(url)
 }
 
 function problemError(options: RemoteOptions, path: string, status: number, document: unknown): CliError {

@@ -15,6 +15,7 @@ import { isRetryable } from '../../../std/async/retry.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { withChosenHome } from '../shell/app-home.ts'
 import { CliError, exitCodes } from '../shell/exit-codes.ts'
+import { refusePendingJournal } from '../shell/home-reader.ts'
 
 interface AppHome {
   /** The name of the app's deployment. The global ids of the app's transactions begin with this name. */
@@ -44,7 +45,7 @@ export async function openAppHome(app: App, defaults: HomeOptions, writable: str
   const home = await readFile(options)
   if (home === null || home.deployment !== writable) return home
   await home.close()
-  return acquireFile(options, home)
+  return acquireFile(options)
 }
 
 async function openPostgres(
@@ -83,34 +84,24 @@ async function openPostgres(
 async function readFile(options: HomeOptions): Promise<AppHome | null> {
   const { readHomeSummary, openHomeReadOnly } = await import('../../../home/sqlite/read-only-home.ts')
   const path = homeServerOf(options) === undefined ? homeFileOf(options).path : null
-  // Data from the first release keeps its decisions in a journal, until the current version is started on that data.
-  const journal =
-    path !== null && readHomeSummary(path)?.isUsed === true
-      ? null
-      : (await import('../../../home/journal/open.ts')).openPendingJournal(options.dataDir)
-  if (journal !== null) return readOnlyHome(journal.identity, journal.decisions, () => journal.close())
+  // A journal has the app's decisions until a start imports it. Without them, a committed transaction would look undecided.
+  if (path === null || readHomeSummary(path)?.isUsed !== true) await refusePendingJournal(options.dataDir)
   const home = path === null ? null : openHomeReadOnly(path)
   if (home === null) return null
   const { decisions } = home.records
-  const name = defaultHomeName(serverNamesOf(options))
-  return readOnlyHome(
-    home.identity,
-    { name, decision: async (gid) => decisions.find(gid), decisions: async (prefix, limit) => decisions.list(prefix, limit) },
-    () => home.close(),
-  )
-}
-
-function readOnlyHome(identity: string, log: Omit<DecisionLog, 'decideAbort' | 'forget'>, close: () => void): AppHome {
-  return { deployment: deploymentOf(identity), log: { ...log, decideAbort: rejectWrite, forget: rejectWrite }, close: async () => close() }
+  const log: DecisionLog = {
+    name: defaultHomeName(serverNamesOf(options)),
+    decision: async (gid) => decisions.find(gid),
+    decisions: async (prefix, limit) => decisions.list(prefix, limit),
+    decideAbort: rejectWrite,
+    forget: rejectWrite,
+  }
+  return { deployment: deploymentOf(home.identity), log, close: async () => home.close() }
 }
 
 /** Acquires exclusive write access to the home that `readFile` returned, until the result is closed. */
-async function acquireFile(options: HomeOptions, { log }: AppHome): Promise<AppHome> {
+async function acquireFile(options: HomeOptions): Promise<AppHome> {
   try {
-    const owned = log.name === 'journal' ? await (await import('../../../home/journal/open.ts')).openLockedJournal(options.dataDir) : null
-    if (owned !== null && owned.journal.state !== 'taken')
-      return { deployment: deploymentOf(owned.journal.identity), log: owned.journal.decisions, close: async () => owned.close() }
-    owned?.close()
     const home = await (await import('../../../home/open.ts')).openHomeWithoutServers(options)
     return { deployment: deploymentOf(home.identity), log: home.decisions, close: () => home.close() }
   } catch (error) {

@@ -62,7 +62,7 @@ export async function browse<T>(host: InspectionHost, queue: string, visit: Visi
   }
   const run = async (channel: Channel): Promise<T> => {
     const isIntake = queue === intakeName(name)
-    // Another inspection can hold messages without the lock, if its process was killed or runs an earlier release.
+    // Another inspection can hold messages without the lock, if its process was killed.
     if (!isIntake) await waitForNoConsumers(channel, options, queue)
     await restoreEvicted(consuming, options, queue)
     const { ready, consumers } = await queueStateOf(channel, options, queue)

@@ -93,7 +93,7 @@ export class StatusIndex {
     const status = report?.text ?? null
     const { state, death } = parseStatus(status)
     const [publishedAt = 0] = (stay?.text ?? '').split(' ').map(Number)
-    // `death` names the stay in which the message became a dead letter. Consumers of version 0.2.0 do not write it.
+    // `death` names the stay in which the message became a dead letter. A stored status may lack it.
     const isDead = state === 'dead' && (newest === report || (death ?? `${publishedAt} 0`) === stay?.text)
     if (state === 'done' || isDead) return { status, queued: 'gone' }
     if (newest === stay && stay.text === '') return { status: cancelledText(job), queued: 'gone' }

@@ -54,8 +54,7 @@ export function FlowNotice({ flow }: { readonly flow: Flow }) {
   )
 }
 
-export function FlowCard({ flow }: { readonly flow: Flow | undefined }) {
-  if (flow === undefined) return <Card title="Follow-ups" about="The owner runs an earlier release, which does not report them." />
+export function FlowCard({ flow }: { readonly flow: Flow }) {
   const { steps, counts, isComplete, missingPartitions } = flow
   if (steps.length === 0 && isComplete) return null
   const summary = stepStates.flatMap((state) => (counts[state] ? [`${labelOf(state)}: ${formatCount(counts[state])}`] : []))

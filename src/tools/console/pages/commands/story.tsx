@@ -50,7 +50,7 @@ export function StoryPage({ commandRef, onRepair }: { readonly commandRef: strin
                   <Card title="Timeline">
                     <Timeline story={story} />
                   </Card>
-                  {story.status === 'committed' && <FlowCard flow={story.flow} />}
+                  {story.flow !== undefined && <FlowCard flow={story.flow} />}
                 </div>
                 <Details story={story} />
               </div>
