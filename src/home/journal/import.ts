@@ -50,7 +50,7 @@ async function runImport(journalImport: JournalImport): Promise<void> {
   notify(
     options.app,
     'warn',
-    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/operate/upgrading.md says what has changed since the version that wrote it, such as the default of handlerTimeoutMs.`,
+    `${home} has taken over ${journal.file.path} (${journal.contents}). That file is not needed any more. docs/operate/upgrading.md says what else to check, and the default of handlerTimeoutMs is now half a second.`,
   )
 }
 
