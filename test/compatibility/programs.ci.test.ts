@@ -1,5 +1,5 @@
 /**
- * Checks that programs written for an earlier release still compile against this build, and run on it.
+ * Checks that programs that follow the manual of a release still compile against this build, and run on it.
  *
  * A program is one file in `<release>/programs`. It imports only `headrace…`, packages and `node:…`, checks its own
  * results with `node:assert`, and exits by itself. The test runs it with `headrace run` in an empty folder. If its
@@ -7,7 +7,7 @@
  * fails, fix the package, and never change the program.
  */
 import { execFile } from 'node:child_process'
-import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { promisify } from 'node:util'
@@ -17,15 +17,15 @@ import { type ServerKind, serverMissing, startEtcd, startMemcached, startRedis }
 import { newProjectOptions } from '../docs/run.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase, newVirtualHost } from '../support/shared-servers.ts'
-import { releases } from './releases.ts'
+import { releasesWithPrograms } from './releases.ts'
 
 type Need = ServerKind | 'etcd'
 
 const runMsMax = 120_000
 
-const programs = releases.flatMap((release) => {
+const programs = releasesWithPrograms.flatMap((release) => {
   const folder = path.join(import.meta.dirname, release, 'programs')
-  return (existsSync(folder) ? readdirSync(folder) : []).map((name) => {
+  return readdirSync(folder).map((name) => {
     const file = path.join(folder, name)
     const needs = /^\/\/ needs: (.+)/.exec(readFileSync(file, 'utf8'))?.[1]?.split(/, */) ?? []
     return { release, name, file, needs: needs as Need[] }

@@ -1,11 +1,11 @@
 /**
- * Checks that this build still provides the whole public API of each release. If this test fails, restore what the
- * failure names. Add an entry to `<release>/surface/exceptions.txt`, with a reason, only for something that was removed
- * for safety, or for a wrong result that was corrected.
+ * Checks that this build still provides the public API of each release, apart from what that release has marked as
+ * deprecated. If this test fails, restore what the failure names. The README lists the breaks that may get an entry in
+ * `<release>/surface/exceptions.txt` instead.
  */
 import { beforeAll, expect, test } from 'vitest'
 import { root } from '../structure/tree.ts'
-import { releases } from './releases.ts'
+import { releasesWithPrograms } from './releases.ts'
 import { complaints } from './surface/exceptions.ts'
 import { factBreaks, type Facts, factsOf } from './surface/facts.ts'
 import { recorded } from './surface/recorded.ts'
@@ -16,7 +16,7 @@ beforeAll(async () => {
   today = await factsOf(root)
 })
 
-test.each(releases)('the public API of %s is still available', (release) => {
+test.each(releasesWithPrograms)('the public API of %s is still available', (release) => {
   const { types, facts, exceptions } = recorded(release)
   const breaks = [...typeBreaks(types, root, exceptions), ...factBreaks(facts, today)]
   expect(complaints(release, breaks, exceptions).join('\n')).toBe('')

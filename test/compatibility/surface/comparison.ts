@@ -150,11 +150,6 @@ export class Comparison {
     if (isParameter(now))
       return this.of(old, (flow === 'out' ? now.getDefault() : undefined) ?? now.getConstraint() ?? checker.getUnknownType(), flow, place)
     if (isParameter(old) && flow === 'in') return this.of(old.getConstraint() ?? checker.getUnknownType(), now, flow, place)
-    const branch = old.flags & TypeFlags.Conditional ? undefined : this.#defaultBranch(now)
-    if (branch !== undefined) return this.of(old, branch, flow, place)
-    // A library's type that the user receives may become an interface that extends it.
-    const bases = flow === 'out' && isForeignSymbol(old.getSymbol()) ? targetOf(now)?.getBaseTypes() : undefined
-    if (bases?.some((base) => targetOf(base) === targetOf(old)) === true) return this.#objects(old, now, flow, place)
     const [olds, nows] = [this.#operands(old), this.#operands(now)]
     if (olds !== null && nows !== null && old.flags === now.flags && olds.length === nows.length)
       return olds.flatMap((each, at) => this.of(each, nows[at] as ts.Type, flow, place))
@@ -174,20 +169,6 @@ export class Comparison {
     if ([old, now].some((type) => targetOf(type) !== null && (isForeignSymbol(type.getSymbol()) || checker.isTupleType(type))))
       return checker.isTypeAssignableTo(source, target) ? [] : this.#changed(old, now, place)
     return flow === 'in' && this.#isHandle(old, now) ? [] : this.#objects(old, now, flow, place)
-  }
-
-  /** For `[P] extends [T] ? A : B` with a new type parameter P, returns the branch that an existing program gets through P's default. */
-  #defaultBranch(type: ts.Type): ts.Type | undefined {
-    if (!(type.flags & TypeFlags.Conditional)) return undefined
-    const checker = this.#checker
-    const { checkType, extendsType, root } = type as ts.ConditionalType
-    const [parameter, bound] = [checkType, extendsType].map((each) =>
-      checker.isTupleType(each) ? checker.getTypeArguments(each as ts.TypeReference)[0] : undefined,
-    )
-    const preset = parameter?.getDefault()
-    if (preset === undefined || bound === undefined || [...this.#parameters.values()].includes(parameter?.symbol as ts.Symbol))
-      return undefined
-    return checker.getTypeFromTypeNode(checker.isTypeAssignableTo(preset, bound) ? root.node.trueType : root.node.falseType)
   }
 
   /**
@@ -343,11 +324,7 @@ export class Comparison {
       else if (was !== undefined && is !== undefined) {
         const typeOf = (signature: ts.Signature, symbol: ts.Symbol): ts.Type =>
           isRest(was) === isRest(is) ? checker.getTypeOfSymbol(symbol) : signature.getTypeParameterAtPosition(at)
-        const currentType = plain(typeOf(now, is))
-        // A function that the user implements sees a new type parameter as its constraint. The parameter's default applies only to callers.
-        const isNew = flow === 'in' && now.typeParameters?.slice(old.typeParameters?.length ?? 0).includes(currentType) === true
-        const seen = isNew ? (currentType.getConstraint() ?? checker.getUnknownType()) : currentType
-        found.push(...this.of(typeOf(old, was), seen, oppositeFlow(flow), argument))
+        found.push(...this.of(typeOf(old, was), typeOf(now, is), oppositeFlow(flow), argument))
       }
     }
     const [was, is] = [old.getReturnType(), now.getReturnType()]

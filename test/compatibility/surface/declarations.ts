@@ -1,6 +1,7 @@
 /**
  * Prints the types of a built package as a single text. The text lists the exports of each entry point, and all
- * declarations that are reachable from the entry points, without comments and private members.
+ * declarations that are reachable from the entry points, without comments, private members, and the exports and members
+ * that are marked as deprecated.
  *
  *   declare module 'released' { interface Lock { … } function createLocks(…): Locks }
  *   declare module 'released:headrace/lock' { export { createLocks, type Lock } from 'released' }
@@ -13,7 +14,7 @@ import ts from 'typescript'
 
 export const entryPrefix = 'released:'
 
-type Target = string | { readonly types?: { readonly default?: string }; readonly default?: string }
+type Target = string | { readonly types: { readonly default: string } }
 
 /** Returns the `.d.ts` file of each entry point, keyed by the name that users import. */
 export function entriesOf(folder: string): Map<string, string> {
@@ -23,9 +24,7 @@ export function entriesOf(folder: string): Map<string, string> {
   }
   return new Map(
     Object.entries(exports).flatMap(([path, target]) =>
-      typeof target === 'string'
-        ? []
-        : [[name + path.slice(1), join(folder, target.types?.default ?? String(target.default).replace(/\.js$/, '.d.ts'))]],
+      typeof target === 'string' ? [] : [[name + path.slice(1), join(folder, target.types.default)]],
     ),
   )
 }
@@ -34,6 +33,7 @@ const options: ts.CompilerOptions = {
   target: ts.ScriptTarget.ES2025,
   lib: ['lib.es2025.d.ts', 'lib.esnext.disposable.d.ts'],
   module: ts.ModuleKind.NodeNext,
+  types: ['node'],
   strict: true,
   noEmit: true,
 }
@@ -55,8 +55,7 @@ export function programOf(folder: string, virtualFile: { readonly name: string; 
     if (!parsed.has(name)) parsed.set(name, read(name, version))
     return parsed.get(name)
   }
-  const types = ts.sys.directoryExists(join(folder, 'node_modules/@types/node')) ? ['node'] : []
-  return ts.createProgram([...entriesOf(folder).values(), ...(virtualFile === null ? [] : [virtualFile.name])], { ...options, types }, host)
+  return ts.createProgram([...entriesOf(folder).values(), ...(virtualFile === null ? [] : [virtualFile.name])], options, host)
 }
 
 export function moduleOf(program: ts.Program, file: string): ts.Symbol | undefined {
@@ -77,6 +76,10 @@ export function isPrivate(node: ts.Declaration): boolean {
   const name = ts.getNameOfDeclaration(node)
   return (name !== undefined && ts.isPrivateIdentifier(name)) || (ts.getCombinedModifierFlags(node) & ts.ModifierFlags.Private) !== 0
 }
+
+/** Reads the comments as text, because `programOf` does not parse them. */
+const hasTag = (node: ts.Node, tag: string): boolean => node.getFullText().slice(0, node.getLeadingTriviaWidth()).includes(tag)
+const isDeprecated = (node: ts.Node): boolean => hasTag(node, '@deprecated')
 
 const statementOf = (node: ts.Node): ts.Node => (ts.isVariableDeclaration(node) ? node.parent.parent : node)
 
@@ -139,11 +142,18 @@ export function declarationsOf(folder: string): string {
     if (node.kind === ts.SyntaxKind.ExportKeyword || node.kind === ts.SyntaxKind.DeclareKeyword) return undefined
     // Drop private members, but keep a private constructor. Without it, the class would get an implicit public constructor.
     if (ts.isClassElement(node) && !ts.isConstructorDeclaration(node) && isPrivate(node)) return undefined
+    if ((ts.isClassElement(node) || ts.isTypeElement(node)) && isDeprecated(node)) return undefined
     const copy = ts.visitEachChild(node, visit, undefined)
     if (!ts.isImportTypeNode(copy) || copy.qualifier === undefined || !copy.argument.getText().includes('./')) return copy
     return copy.isTypeOf
       ? factory.createTypeQueryNode(copy.qualifier, copy.typeArguments)
       : factory.createTypeReferenceNode(copy.qualifier, copy.typeArguments)
+  }
+
+  function print(statement: ts.Node): string {
+    const text = printer.printNode(ts.EmitHint.Unspecified, visit(statement) as ts.Node, statement.getSourceFile())
+    // Such a declaration compiles only with another version of a peer, such as Drizzle.
+    return hasTag(statement, '@ts-ignore') ? `// @ts-ignore\n${text}` : text
   }
 
   /**
@@ -157,10 +167,18 @@ export function declarationsOf(folder: string): string {
     return next && packageOf(next)
   }
 
-  const entries = [...entriesOf(folder)].map(([entry, file]) => {
+  /** The mark may be on the declaration, or on any re-export that leads to it. */
+  function isDeprecatedExport(symbol: ts.Symbol): boolean {
+    if (symbol.declarations?.every((node) => !isForeign(node) && isDeprecated(statementOf(node))) === true) return true
+    const next = symbol.flags & ts.SymbolFlags.Alias ? checker.getImmediateAliasedSymbol(symbol) : undefined
+    return next !== undefined && isDeprecatedExport(next)
+  }
+
+  const entries = [...entriesOf(folder)].flatMap(([entry, file]) => {
     const module = moduleOf(program, file)
     if (module === undefined) throw new Error(`${file} is missing: the package is not built.`)
-    const symbols = checker.getExportsOfModule(module)
+    const symbols = checker.getExportsOfModule(module).filter((symbol) => !isDeprecatedExport(symbol))
+    if (symbols.length === 0) return []
     const foreign = symbols.filter((symbol) => packageOf(symbol) !== undefined)
     const passedOn = foreign.map((symbol) => `export type { ${symbol.name} } from '${packageOf(symbol)}';`)
     const exported = symbols
@@ -180,8 +198,7 @@ export function declarationsOf(folder: string): string {
   // Printing a declaration adds the declarations that it refers to to `names`, so this loop visits them too.
   for (const [symbol, name] of names) {
     const own = (symbol.declarations ?? []).filter((node) => !isForeign(node) && !ts.findAncestor(node, ts.isImportDeclaration))
-    const printed = own.map((node) => printer.printNode(ts.EmitHint.Unspecified, visit(statementOf(node)) as ts.Node, node.getSourceFile()))
-    declarations.set(name, printed)
+    declarations.set(name, own.map(statementOf).map(print))
   }
   const lines = [...declarations.keys()].sort().flatMap((name) => (declarations.get(name) ?? []).flatMap((text) => text.split('\n')))
   const body = lines.map((line) => line.replace(/^(?: {4})+/, (indent) => indent.slice(indent.length / 2)))

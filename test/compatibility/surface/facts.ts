@@ -56,9 +56,8 @@ function losses(property: string, was: unknown, is: unknown): string[] {
   if (/^(?:max|.+Max)$/.test(property)) return Number(is ?? Infinity) < Number(was ?? Infinity) ? changed : []
   if (property === 'choices' && (was === undefined || is === undefined)) return is === undefined ? [] : changed
   if (property === 'value' && is === 'optional') return []
-  // A new property is compatible. So is a missing numeric default, because the old name of a renamed option uses the default of
-  // the new name.
-  if (was === undefined || (property === 'default' && is === undefined && typeof was === 'number')) return []
+  // A new property is compatible.
+  if (was === undefined) return []
   if (property !== 'default' && Array.isArray(was)) return difference(was, is).map((each) => `${property} lack ${each}`)
   return isDeepStrictEqual(was, is) ? [] : changed
 }

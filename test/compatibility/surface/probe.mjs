@@ -8,13 +8,13 @@
  *
  *   { "flag --port of headrace start": { value: "needed", min: 0, max: 65535 }, … }
  *
- * This script must work with every release, so it relies only on the package's entry points and its command line. It
+ * This script must work with a release and with the current build, so it relies only on the package's entry points and its command line. It
  * calls the package as a user would, and intercepts the commands, routes and metrics that are registered with
  * commander, Fastify and prom-client.
  */
 import { execFileSync } from 'node:child_process'
 import { subscribe } from 'node:diagnostics_channel'
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
@@ -61,8 +61,12 @@ function boundsIn(refusal) {
   return { min: min && Number(min), max: max && Number(max) }
 }
 
+/** A flag that the help does not list is not public. */
+const visibleOptionsOf = (command) => command.options.filter((option) => !option.hidden)
+
 async function addCommand(command, path) {
-  const { registeredArguments: words, options } = command
+  const words = command.registeredArguments
+  const options = visibleOptionsOf(command)
   for (const name of [command.name(), ...command.aliases()]) {
     facts[`command ${[...path, name].join(' ')}`] = {
       argumentsMin: words.filter((word) => word.required).length,
@@ -93,7 +97,7 @@ async function addCommand(command, path) {
 async function addOptions(names) {
   const app = defineApp(definition())
   const takers = {
-    app: [(options) => defineApp({ ...definition(), ...options }), (name) => (app.definition?.options ?? app.options)[name]],
+    app: [(options) => defineApp({ ...definition(), ...options }), (name) => app.definition.options[name]],
     server: [
       (options) => createServer(app, { logLevel: 'silent', ...options }).close(),
       (name) => (edgeTable[name] ?? serverTable[name])?.default,
@@ -149,7 +153,7 @@ async function addPlugin() {
   routesOf = 'the plugin'
   for (const more of [{}, { operations: { port: 0 } }]) {
     const server = fastify().register(headrace, { app, prefix: '/prefix', ...more })
-    await refusalOf(() => server.ready())
+    await server.ready()
     await server.close()
   }
   routesOf = null
@@ -165,17 +169,17 @@ async function addMetrics() {
   }
   const server = await serve(defineApp({ ...definition(), dataDir: 'served' }), { port: 0, logLevel: 'silent' })
   const text = await (await sendRequest(server.url, 'GET /metrics')).text()
-  for (const [, name, type] of text.matchAll(/^# TYPE (headrace_\w+) (\w+)/gm)) facts[`metric ${name}`] = { type, labels: labels.get(name) }
+  for (const [, name, help, type] of text.matchAll(/^# HELP (headrace_\w+) (.*)\n# TYPE \1 (\w+)/gm))
+    if (!help.startsWith('Deprecated')) facts[`metric ${name}`] = { type, labels: labels.get(name) }
   await server.close()
 }
 
 function sendRequest(url, request) {
   const [method, path] = request.split(' ')
   const command = { headers: { 'content-type': 'application/json', 'idempotency-key': 'first' }, body: '{"id":"a"}' }
-  // If the build protects its admin routes with a key, it has written the key to this file.
+  // The node has written the key of its admin routes to this file.
   const keyFile = join(process.env.XDG_STATE_HOME, 'headrace', `admin-${new URL(url).port}.key`)
-  const headers =
-    path.startsWith('/admin/') && existsSync(keyFile) ? { authorization: `Bearer ${readFileSync(keyFile, 'utf8').trim()}` } : {}
+  const headers = path.startsWith('/admin/') ? { authorization: `Bearer ${readFileSync(keyFile, 'utf8').trim()}` } : {}
   return fetch(url + path, { method, ...(method === 'POST' ? command : { headers }), signal: AbortSignal.timeout(waitMsMax) })
 }
 
@@ -263,7 +267,8 @@ if (postgresUrl === undefined) {
   await import(pathToFileURL(main).href)
   await addCommand(program, [])
   const start = program.commands.find((command) => command.name() === 'start')
-  await addOptions(start.options.filter((option) => option.flags.endsWith('<n>')).map((option) => option.attributeName()))
+  const numericFlags = visibleOptionsOf(start).filter((option) => option.flags.endsWith('<n>'))
+  await addOptions(numericFlags.map((option) => option.attributeName()))
   for (const [code, { status, retryable }] of Object.entries(errorTable)) facts[`error ${code}`] = { status, retryable }
   addVariables()
   await addPlugin()

@@ -1,5 +1,5 @@
 /**
- * Records the public interface of a release. Run this script once per release:
+ * Records the public interface of a release, and the tables that it creates on database servers. Run this script once per release:
  *
  *   npx headrace run test/compatibility/surface/record.ts <release>
  *
@@ -8,13 +8,14 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { startMariadb, startPostgres } from '../../support/dev-servers/servers.ts'
-import { checkoutOf, releases } from '../releases.ts'
+import { checkoutOf } from '../checkout.ts'
+import { releasesWithPrograms } from '../releases.ts'
 import { declarationsOf } from './declarations.ts'
 import { factsOf, factsText } from './facts.ts'
 import { typeBreaks } from './types.ts'
 
-const release = releases.find((each) => each === process.argv[2])
-if (release === undefined) throw new Error(`Name one of the releases in releases.ts: ${releases.join(', ')}.`)
+const release = releasesWithPrograms.find((each) => each === process.argv[2])
+if (release === undefined) throw new Error(`Name one of the releases in releases.ts: ${releasesWithPrograms.join(', ')}.`)
 const checkout = checkoutOf(release)
 const folder = join(import.meta.dirname, '..', release, 'surface')
 mkdirSync(folder, { recursive: true })
@@ -28,7 +29,7 @@ writeFileSync(join(folder, 'exceptions.txt'), '', { flag: 'a' })
 
 const servers = await Promise.all([startPostgres(), startMariadb()])
 try {
-  writeFileSync(join(folder, 'server-tables.txt'), factsText(await factsOf(checkout, servers[0].url, servers[1].url)))
+  writeFileSync(join(folder, '../server-tables.txt'), factsText(await factsOf(checkout, servers[0].url, servers[1].url)))
 } finally {
   await Promise.all(servers.map((server) => server.stop()))
 }

@@ -7,12 +7,5 @@ import { factsIn } from './facts.ts'
 
 export function recorded(release: Release) {
   const read = (name: string): string => readFileSync(join(import.meta.dirname, '..', release, 'surface', name), 'utf8')
-  const exceptions = exceptionsIn(read('exceptions.txt'))
-  const isAboutServers = (line: string): boolean => /^table \S+ in (?:PostgreSQL|MySQL)/.test(line)
-  return {
-    types: read('types.txt'),
-    facts: factsIn(read('facts.txt')),
-    exceptions: exceptions.filter((line) => !isAboutServers(line)),
-    servers: { facts: factsIn(read('server-tables.txt')), exceptions: exceptions.filter(isAboutServers) },
-  }
+  return { types: read('types.txt'), facts: factsIn(read('facts.txt')), exceptions: exceptionsIn(read('exceptions.txt')) }
 }

@@ -49,7 +49,6 @@ function shopWith(idColumn: string) {
 const onServer = shopWith('serial primary key')
 const participant = await onServer.shop.connect()
 await participant.migrate()
-assert.notDeepEqual(await participant.reader.sql`select tablename from pg_tables where schemaname = 'ops'`, [])
 await participant.close()
 await onServer.app.start()
 

@@ -1,8 +1,8 @@
-/** Drizzle and Kysely in commands and in a query. A rejected command leaves none of its writes. */
+/** Drizzle and Kysely in commands and in a query, and `tables` from a Drizzle schema. A rejected command leaves none of its writes. */
 import assert from 'node:assert/strict'
 import { integer, sqliteTable, text } from 'drizzle-orm/sqlite-core'
 import { accept, command, defineApp, query, reject } from 'headrace'
-import { drizzleFor } from 'headrace/drizzle'
+import { drizzleFor, tableOf } from 'headrace/drizzle'
 import { kyselyFor } from 'headrace/kysely'
 import { sqlite } from 'headrace/sqlite'
 import { createTestApp } from 'headrace/testing'
@@ -36,17 +36,30 @@ const take = command('item.take', {
   },
 })
 
+const sell = command('item.sell', {
+  input: z.object({ sku: z.string() }),
+  key: ({ sku }) => sku,
+  tables: { stock: tableOf(shop, item) },
+  async run({ input: { sku }, tables: { stock } }) {
+    const row = await stock.get(sku)
+    if (row === null || row.units === 0) return reject('sold-out')
+    stock.add(sku, { units: -1 })
+    return accept()
+  },
+})
+
 const items = query('item.list', {
   input: z.object({}),
   databases: { shop },
   load: (_, databases) => drizzle(databases.shop).query.item.findMany(),
 })
 
-const app = await createTestApp(defineApp({ name: 'shop', commands: [add, take], queries: [items], handlerTimeoutMs: 30_000 }))
+const app = await createTestApp(defineApp({ name: 'shop', commands: [add, take, sell], queries: [items], handlerTimeoutMs: 30_000 }))
 const added = await app.submit(add, { sku: 'pen', units: 5 })
 assert.deepEqual(added.status === 'committed' && added.result, [{ sku: 'pen', units: 5 }])
 assert.equal((await app.submit(take, { sku: 'pen', units: 2 })).status, 'committed')
 assert.equal((await app.submit(take, { sku: 'pen', units: 9 })).status, 'rejected')
 assert.deepEqual(await app.query(items, {}), [{ sku: 'pen', units: 3 }])
-assert.deepEqual(await kysely(app.database(shop)).selectFrom('item').select('units').execute(), [{ units: 3 }])
+assert.equal((await app.submit(sell, { sku: 'pen' })).status, 'committed')
+assert.deepEqual(await kysely(app.database(shop)).selectFrom('item').select('units').execute(), [{ units: 2 }])
 await app.stop()

@@ -44,4 +44,5 @@ assert.deepEqual(
   left.map(({ units }) => units),
   [9, 2],
 )
+assert.deepEqual(await coordinator.doubts(), [])
 await coordinator.close()

@@ -1,6 +1,8 @@
-/** An app in a test of its user: rows put in by hand, a clock of the test, and the events that it emitted. */
+/** An app in a test of its user: rows put in by hand, a clock of the test, the events that it emitted, and its routes. */
 import assert from 'node:assert/strict'
+import Fastify from 'fastify'
 import { accept, command, defineApp, reject } from 'headrace'
+import { headrace } from 'headrace/server'
 import { sqlite } from 'headrace/sqlite'
 import { createTestApp } from 'headrace/testing'
 import { z } from 'zod'
@@ -34,4 +36,15 @@ assert.deepEqual(
   app.events.map(({ topic, key, message }) => ({ topic, key, message })),
   [{ topic: 'tickets.sold', key: 'jazz', message: { concert: 'jazz' } }],
 )
+
+const server = Fastify()
+await server.register(headrace, { app })
+const response = await server.inject({
+  method: 'POST',
+  url: '/commands/ticket.buy',
+  headers: { 'idempotency-key': '1' },
+  payload: { concert: 'rock' },
+})
+assert.equal(response.json().code, 'not-on-sale')
+await server.close()
 await app.stop()

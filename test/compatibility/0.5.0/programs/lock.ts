@@ -1,10 +1,10 @@
 // needs: postgres, mariadb, redis
 /** Locks on every engine, and the fences that refuse a holder whose time is over. */
 import assert from 'node:assert/strict'
-import { createLocks, FencedError, listLocks } from 'headrace/lock'
+import { createLocks, FencedError } from 'headrace/lock'
 import { memoryLocks } from 'headrace/memory'
 import { mysqlFenced, mysqlFenceSql } from 'headrace/mysql'
-import { postgresFenced, postgresFenceSql, postgresLocks, postgresLocksSql } from 'headrace/postgres'
+import { postgresFenced, postgresFenceSql, postgresLocks } from 'headrace/postgres'
 import { redisLocks } from 'headrace/redis'
 import { sqliteLocks } from 'headrace/sqlite'
 import { createPool } from 'mysql2/promise'
@@ -13,7 +13,7 @@ import pg from 'pg'
 const { POSTGRES_URL = '', MARIADB_URL = '', REDIS_URL = '' } = process.env
 const postgresPool = new pg.Pool({ connectionString: POSTGRES_URL })
 const mysqlPool = createPool(MARIADB_URL)
-await postgresPool.query(`${postgresFenceSql}; ${postgresLocksSql()}`)
+await postgresPool.query(postgresFenceSql)
 await mysqlPool.query(mysqlFenceSql)
 
 const engines = [memoryLocks(), sqliteLocks({ file: 'locks.sqlite' }), redisLocks({ url: REDIS_URL }), postgresLocks({ url: POSTGRES_URL })]
@@ -23,7 +23,7 @@ for (const [at, engine] of engines.entries()) {
   const old = await locks.acquire(key, { waitMs: 10_000 })
   assert.equal(await locks.tryAcquire(key), null)
   assert.deepEqual(
-    (await listLocks(engine)).map((lock) => lock.key),
+    (await locks.list()).map((lock) => lock.key),
     [key],
   )
   await old.release()

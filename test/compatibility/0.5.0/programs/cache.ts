@@ -1,7 +1,7 @@
 // needs: redis, memcached
-/** A cache alone, two that share Redis and its bus, and two that share Memcached. */
+/** A cache alone, two that share Redis and its bus, two that share Memcached, and values that keep their types. */
 import assert from 'node:assert/strict'
-import { cached, createCache } from 'headrace/cache'
+import { cached, createCache, json } from 'headrace/cache'
 import { memcachedCache } from 'headrace/memcached'
 import { redisCache, redisCacheBus } from 'headrace/redis'
 
@@ -34,3 +34,12 @@ for (const open of [
   assert.deepEqual(await other.get('post', () => ({ text: 'goodbye' })), { text: 'goodbye' })
   await Promise.all([one.close(), other.close()])
 }
+
+const shelves = createCache({ ...patient, l1: false, store: redisCache({ url: REDIS_URL }) })
+const shelf = { at: new Date(0), seen: new Set(['ann']), stock: new Map([['tea', 5n]]) }
+await shelves.set('shelf', shelf)
+assert.deepEqual(await shelves.get('shelf', () => null), shelf)
+const dates = shelves.namespace('dates', { serializer: json })
+await dates.set('first', new Date(0))
+assert.equal(await dates.get('first', () => null), '1970-01-01T00:00:00.000Z')
+await shelves.close()

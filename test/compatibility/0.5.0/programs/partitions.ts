@@ -13,7 +13,6 @@ const earn = command('gold.earn', {
   input: z.object({ player: z.string(), gold: z.int() }),
   key: ({ player }) => player,
   tables: { players },
-  invalidates: ({ player }) => [`gold:${player}`],
   run({ input: { player, gold }, tables }) {
     tables.players.upsert({ id: player, gold }, { add: ['gold'] })
     return accept()
@@ -29,8 +28,8 @@ const win = command('match.win', {
 
 const goldOf = query('gold.of', {
   input: z.object({ player: z.string() }),
-  key: ({ player }) => `gold:${player}`,
   tables: { players },
+  live: 'public',
   load: async ({ player }, tables) => (await tables.players.get(player))?.gold ?? 0,
 })
 
@@ -42,7 +41,7 @@ const app = defineApp({
   partitionBy: 'player',
   handlerTimeoutMs: 30_000,
 })
-const running = await serve(app, { port: 0, logLevel: 'silent', console: false })
+const running = await serve(app, { port: 0, logLevel: 'silent' })
 const client = createClient<typeof app>({ urls: running.url })
 
 const remote: number[] = []
@@ -53,6 +52,13 @@ for await (const gold of watch(client.query.gold.of, { player: 'ann' })) {
 }
 assert.deepEqual(remote, [0, 100, 200, 300])
 assert.equal(partitions.size, 2)
+
+const store = watch(client.query.gold.of, { player: 'ann' })
+const { promise: isLive, resolve } = Promise.withResolvers<void>()
+const unsubscribe = store.subscribe(() => store.getSnapshot().status === 'live' && resolve())
+await isLive
+assert.equal(store.getSnapshot().result, 300)
+unsubscribe()
 
 const local: number[] = []
 for await (const gold of app.watch(goldOf, { player: 'ann' })) {

@@ -30,7 +30,10 @@ const protocol = await coordinator.transaction({ databases: { stock, wallet } },
   return tx.explain().protocol
 })
 assert.equal(protocol, 'two-phase')
-for (const { reader } of coordinator.deployment.participants.values())
-  assert.equal((await reader.selectIn('entry', 'id', ['order-1'])).length, 1)
+const stored = await coordinator.transaction({ databases: { stock, wallet } }, async ({ databases }) => [
+  ...(await databases.stock.selectIn('entry', 'id', ['order-1'])),
+  ...(await databases.wallet.selectIn('entry', 'id', ['order-1'])),
+])
+assert.equal(stored.length, 2)
 await coordinator.close()
 await quorum.close()

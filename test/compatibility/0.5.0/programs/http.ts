@@ -26,7 +26,26 @@ const sold = query('stock.sold', {
   load: async ({ sku }, { shop }) => Number((await shop.selectIn('sold', 'sku', [sku]))[0]?.units ?? 0),
 })
 
-const appIn = (dataDir: string) => defineApp({ name: 'shop', commands: [buy], queries: [sold], dataDir, handlerTimeoutMs: 30_000 })
+const greet = command('user.greet', {
+  input: z.object({ name: z.string() }),
+  key: ({ name }) => name,
+  run: ({ input, tenant }) => accept(`${input.name} of ${tenant}`),
+})
+
+const echo = query('input.echo', {
+  input: z.object({ count: z.number(), isOpen: z.boolean(), note: z.null(), tags: z.array(z.string()), page: z.object({ size: z.int() }) }),
+  load: async (input) => input,
+})
+
+const appIn = (dataDir: string) =>
+  defineApp({
+    name: 'shop',
+    commands: [buy, greet],
+    queries: [sold, echo],
+    identify: { headers: ['x-team'], check: ({ headers }) => ({ tenant: String(headers['x-team'] ?? 'guests') }) },
+    dataDir,
+    handlerTimeoutMs: 30_000,
+  })
 
 async function shopAt(url: string): Promise<void> {
   const client = createClient<ReturnType<typeof appIn>>({ urls: url })
@@ -40,6 +59,10 @@ async function shopAt(url: string): Promise<void> {
     client.order.buy({ sku: 'tea', quantity: 0.5 }),
     (error) => error instanceof ClientError && error.code === 'input-invalid' && error.status === 400,
   )
+  const greeted = await client.user.greet({ name: 'ann' }, { headers: { 'x-team': 'red' } })
+  assert.equal(greeted.status === 'committed' && greeted.result, 'ann of red')
+  const input = { count: 1.5, isOpen: false, note: null, tags: ['one'], page: { size: 10 } }
+  assert.deepEqual(await client.query.input.echo(input), input)
 
   const post = (headers: Record<string, string>, body: string) => fetch(`${url}/commands/order.buy`, { method: 'POST', headers, body })
   const one = '{"sku":"tea","quantity":1}'

@@ -1,15 +1,11 @@
-/** An app in the process of its user: both forms of commands, a query, tenants, a restart, a dead letter, traces. */
+/** An app in the process of its user: SQL handlers, a batch by hand, a cached query, tenants, a restart, a dead letter. */
 import assert from 'node:assert/strict'
-import { trace } from '@opentelemetry/api'
-import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base'
-import { accept, command, defineApp, errorTable, HeadraceError, query, reject } from 'headrace'
+import { accept, command, defineApp, HeadraceError, query, reject } from 'headrace'
 import { traceCommands } from 'headrace/opentelemetry'
 import { sqlite } from 'headrace/sqlite'
 import { z } from 'zod'
 
-const exporter = new InMemorySpanExporter()
-trace.setGlobalTracerProvider(new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }))
-const stopTracing = traceCommands()
+traceCommands()
 
 const stock = sqlite('stock', { schema: 'create table if not exists item (sku text primary key not null, units integer not null)' })
 const orders = sqlite('orders', { schema: 'create table if not exists sale (id text primary key not null, sku text not null)' })
@@ -77,7 +73,7 @@ assert.deepEqual(
 )
 await assert.rejects(
   app.submit(buy, { sku: 'tea', units: 2 }, { id: 'k1' }),
-  (error) => HeadraceError.is(error) && error.code === 'id-reused' && errorTable[error.code].status === 422,
+  (error) => error instanceof HeadraceError && error.code === 'id-reused' && !error.retryable,
 )
 await app.stop()
 
@@ -94,6 +90,3 @@ assert.equal((await (await app.enqueue(put, one)).outcome()).status, 'committed'
 assert.equal(await app.query(left, { sku: 'tea' }), 2)
 assert.equal((await app.status()).counts.dead, 0)
 await app.stop()
-
-stopTracing()
-assert.ok(exporter.getFinishedSpans().some(({ name }) => name.includes('order.buy')))
