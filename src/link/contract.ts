@@ -13,6 +13,7 @@
  *   may have applied the command but did not reply, the error is 'outcome-unknown'. In that case, the error never
  *   claims that nothing was written.
  */
+import type { CacheStats } from '../components/cache/stats.ts'
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'
@@ -176,7 +177,7 @@ export interface OwnerStatus {
   /** How long a new command is expected to wait, in milliseconds. Estimated from the last few seconds. */
   readonly expectedWaitMs: number
   readonly counts: HomeCounts
-  readonly cache: Readonly<Record<string, unknown>> | null
+  readonly cache: Readonly<CacheStats> | null
 }
 
 export type Readiness = Pick<OwnerStatus, 'state' | 'reason'>
