@@ -69,9 +69,9 @@ for (const [level, folder] of folders.entries()) {
   if (above !== undefined) throw new Error(`src/${folder} may not import src/${above}, which is not below it.`)
 }
 
-/** The npm client package of each engine. Only folders and files that are named after an engine may import its package. */
+/** The client of each engine. Only folders and files that are named after an engine may import its client. */
 const clients = {
-  sqlite: '@photostructure/sqlite',
+  sqlite: 'node:sqlite',
   postgres: 'pg',
   mysql: 'mysql2',
   redis: 'ioredis',
@@ -138,7 +138,7 @@ module.exports = {
       comment: `${client} is imported where ${engine} is in the path. (The command line may read databases with SQL of its own, and home is a SQLite file.)`,
       severity: 'error',
       from: { path: '^src/', pathNot: [test, `[/-]${engine}[/.-]`, '^src/tools/cli/'] },
-      to: { path: `node_modules/(?:@types/)?${client}/` },
+      to: { path: client.startsWith('node:') ? client : `node_modules/(?:@types/)?${client}/` },
     })),
     {
       name: 'no-circles',

@@ -161,4 +161,4 @@ const backup = group({
   ],
 })
 
-export default { libraries: ['@photostructure/sqlite', 'pg'], groups: { homes, backup } } satisfies Bench
+export default { libraries: ['pg'], groups: { homes, backup } } satisfies Bench

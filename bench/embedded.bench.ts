@@ -58,4 +58,4 @@ const client = group({
   ],
 })
 
-export default { libraries: ['fastify', '@photostructure/sqlite'], groups: { orders, client } } satisfies Bench
+export default { libraries: ['fastify'], groups: { orders, client } } satisfies Bench

@@ -13,12 +13,7 @@ import { build } from 'rolldown'
  * These files are copied instead of bundled, because they need their own `require` or `__filename`. `here.cjs` must stay
  * last, because `setup.mjs` takes that file as the mark of a complete build.
  */
-const copiedFiles = [
-  'connections/sqlite/require-library.cjs',
-  'home/sqlite/backup/page-check.cjs',
-  'app/orm/require-unbundled.cjs',
-  'process/here.cjs',
-]
+const copiedFiles = ['home/sqlite/backup/page-check.cjs', 'app/orm/require-unbundled.cjs', 'process/here.cjs']
 const processes = ['process/owner-main', 'process/reader-main', 'process/performer-main']
 
 process.chdir(process.argv[2] ?? '.')
@@ -75,6 +70,7 @@ function assignChunks(entries, graph) {
     }
     return loaded
   }
+  const importsSqlite = (id) => graph.getModuleInfo(id)?.importedIds.includes('node:sqlite')
   const modulesPerEntry = [...entries.map((name) => loadedBy(compiled(name))), loadedBy(...processes.map(compiled))]
   const inClient = loadedBy(compiled('client/index'))
   const inNode = loadedBy(...['entries/index', 'entries/sqlite', ...processes].map(compiled))
@@ -85,8 +81,9 @@ function assignChunks(entries, graph) {
     let key = `${modulesPerEntry.map((loaded) => loaded.has(id))} ${needed.filter(isPackage).sort()}`
     // Browsers load the client, so its chunks contain nothing else.
     if (inClient.has(id)) key = `client ${folderOf(id)}`
-    // Each entry point uses another selection of the basic modules, which would make dozens of tiny chunks.
-    else if (inNode.has(id) && needed.every(isBasic)) key = 'basic'
+    // Each entry point uses another selection of the basic modules, which would make dozens of tiny chunks. SQLite stays out
+    // of their common chunk, because the entry points of other engines must not load it.
+    else if (inNode.has(id) && needed.every(isBasic) && !needed.some(importsSqlite)) key = 'basic'
     groups.set(key, [...(groups.get(key) ?? []), id])
   }
   // The folder of a chunk's middle module serves as a hint in stack traces. The index makes the name unique.

@@ -1,6 +1,6 @@
 /** The baseline on SQLite, with the same driver as Headrace and `synchronous = full`. */
 import path from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { type Baseline, decide, type Item, keysOf, type Order, type Wallet } from './contract.ts'
 import { accept } from './serve.ts'
 

@@ -6,7 +6,7 @@ import { randomUUID } from 'node:crypto'
 import { on } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { Consumer, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
 import { accept, command, defineApp } from 'headrace'
 import { kafkaLog } from 'headrace/kafka'
@@ -171,7 +171,7 @@ async function outbox({ count }: Task): Promise<number> {
   const forget = database.prepare('delete from outbox where n <= ?')
   const rate = await perSecond(count, async () => {
     for (let at = 0; at < count; at += pageEvents) {
-      await publishPage(page.all(pageEvents) as Row[], at)
+      await publishPage(page.all(pageEvents) as unknown as Row[], at)
       forget.run(at + pageEvents)
     }
   })

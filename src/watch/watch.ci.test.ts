@@ -1,6 +1,6 @@
 /** Tests live queries in one process, on a real app. `test/http/watch.ci.test.ts` covers the streams, and `test/watch` several nodes. */
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, test } from 'vitest'
 import { z } from 'zod'
 import { withLink } from '../../test/http/wrapped-app.ts'

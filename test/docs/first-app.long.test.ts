@@ -9,7 +9,7 @@ import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { root } from '../structure/tree.ts'
 import { newDatabase } from '../support/shared-servers.ts'
-import { app, checkTypes, denyScript, fromPack, InstalledApp, installMsMax, readme } from './installed-app.ts'
+import { app, checkTypes, fromPack, InstalledApp, installMsMax, readme } from './installed-app.ts'
 import { programsOf } from './page.ts'
 
 const missing = serverMissing('postgres')
@@ -30,7 +30,7 @@ describe('the first app of the README', () => {
     installed.expectAllToRun())
 
   test('compiles without errors under nodenext, bundler, and CommonJS with node16', async () => {
-    const output = await installed.shell(denyScript + checkTypes)
+    const output = await installed.shell(checkTypes)
     expect(output).toContain('tsconfig.json')
     expect(output).not.toMatch(/npm warn/i)
     expect(await installed.tsc('--noEmit', '--module', 'esnext', '--moduleResolution', 'bundler')).toBe('')

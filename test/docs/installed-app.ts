@@ -19,7 +19,6 @@ const commandsOf = (section: string): string[] => [...section.matchAll(/^```sh\n
 
 const firstApp = sectionOf(readme, 'Your first app')
 export const [fromPack = '', start = '', requests = ''] = commandsOf(firstApp)
-export const [denyScript = ''] = commandsOf(sectionOf(installPage, 'Install scripts'))
 export const [checkTypes = ''] = commandsOf(sectionOf(installPage, 'Check the types'))
 export const [fromGit = ''] = commandsOf(sectionOf(installPage, 'From a git URL'))
 const printed = requests.split('\n').flatMap((line) => (line.startsWith('# ') ? [line.slice(2)] : []))

@@ -206,7 +206,7 @@ describe('a SQLite file that is passed to a queue or a lock', () => {
     chmodSync(path, 0o644)
     expect(() => lockFile(path)).toThrow('locked')
     expect(modeOf(path)).toBe('600')
-    const read = `new (require('@photostructure/sqlite').DatabaseSync)(process.argv[1]).exec('begin exclusive')`
+    const read = `new (require('node:sqlite').DatabaseSync)(process.argv[1]).exec('begin exclusive')`
     expect(() => execFileSync(process.execPath, ['--eval', read, path], { stdio: 'pipe' })).toThrow('database is locked')
   })
 })

@@ -81,9 +81,9 @@ describe.each([
     expect(await outputOf(`${app}\nconst defined = app\n${serveOnce('defined')}`)).toBe('committed\n')
   })
 
-  test('says that an app on SQLite needs headrace to be external, and then works', async () => {
+  test('serves an app on SQLite in its own process, whether or not headrace is external', async () => {
     const program = `${appOn('sqlite', {})}\nconst defined = app\n${serveOnce('defined')}`
-    expect(await outputOf(program)).toMatch(/^SQLite cannot be loaded: .* keep the package 'headrace' external/)
+    expect(await outputOf(program)).toBe('committed\n')
     expect(await outputOf(program, ['headrace'])).toBe('committed\n')
   })
 

@@ -23,7 +23,7 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   queue: { parts: ['queue'], packages: [] },
   transaction: { parts: ['transaction'], packages: [] },
   memory: { parts: ['lock', 'databases', 'transaction'], packages: [] },
-  sqlite: { parts: ['lock', 'queue', 'databases', 'transaction'], packages: [] },
+  sqlite: { parts: ['lock', 'queue', 'databases', 'transaction'], packages: ['node:sqlite'] },
   postgres: { parts: ['lock', 'queue', 'databases'], packages: ['pg'] },
   etcd: { parts: ['lock', 'transaction'], packages: [] },
   mysql: { parts: ['lock', 'databases'], packages: [] },
@@ -39,7 +39,7 @@ const mayLoad: Readonly<Record<string, { readonly parts: readonly (typeof parts)
   prisma: { parts: [], packages: [] },
   opentelemetry: { parts: [], packages: ['@opentelemetry/api'] },
   // The testing entry point runs a whole app, so it may load every part. An app needs croner, because `nextCronTime` is synchronous.
-  testing: { parts, packages: ['croner'] },
+  testing: { parts, packages: ['croner', 'node:sqlite'] },
   client: { parts: [], packages: ['undici'] },
   server: { parts: [], packages: ['fastify', 'fastify-plugin', 'prom-client'] },
 }
@@ -65,6 +65,7 @@ test.each(Object.entries(mayLoad))('headrace/%s loads only its allowed parts and
   const otherFolders = parts.filter((part) => !may.parts.includes(part)).flatMap((part) => [`${part}/`, `components/${part}/`])
   expect(modules.filter((file) => otherFolders.some((folder) => file.startsWith(folder)) && !file.endsWith('contract.js'))).toEqual([])
   const packages = new Set(loaded.flatMap((url) => /.*\/node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(url)?.[1] ?? []))
+  if (loaded.includes('node:sqlite')) packages.add('node:sqlite')
   expect([...packages].filter((name) => !may.packages.includes(name))).toEqual([])
 })
 

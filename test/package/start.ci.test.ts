@@ -45,7 +45,7 @@ test.each([
   expect(edge.files.filter((file) => !file.startsWith('bundle/'))).toEqual(['cli/main.js'])
   expect(edge.files.length).toBeLessThan(30)
   expect(edge.packages).toContain('fastify')
-  for (const name of ['ajv', 'jiti', 'undici', '@photostructure/sqlite']) expect(edge.packages).not.toContain(name)
+  for (const name of ['ajv', 'jiti', 'undici']) expect(edge.packages).not.toContain(name)
 
   const owner = loadedWith('bundle/process/owner-main.js', lists)
   const reader = loadedWith('bundle/process/reader-main.js', lists)

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { spawnHeadrace, startNode } from '../cli/headrace.ts'
 import { afterTest, rowsOf, temporaryFolder } from '../support/apps.ts'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { partsOf } from './processes.ts'
 
 /**

@@ -1,7 +1,7 @@
 /** Test apps with declared tables, for every database engine. A test passes its handlers as functions, and runs them in one batch. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { z } from 'zod'

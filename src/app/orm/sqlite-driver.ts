@@ -20,7 +20,7 @@ export async function querySqlite(
   options?: { readonly readBigInts: boolean },
 ): Promise<SqliteOrmResult> {
   const result = await session.query<'sqlite'>(sql, params, options).catch((error: unknown) => {
-    const constraint = constraints.get(fieldOf(error, 'sqliteExtendedCode'))
+    const constraint = constraints.get(fieldOf(error, 'errcode'))
     throw constraint === undefined ? error : Object.assign(error as Error, { code: `SQLITE_CONSTRAINT_${constraint}` })
   })
   const rows = result.rows.map((row) =>

@@ -33,7 +33,7 @@ describe('a SQLite file that another process is writing to', () => {
     makeDatabaseFile(file)
     const writer = new Worker(
       `const { parentPort, workerData } = require('node:worker_threads')
-      const database = new (require('@photostructure/sqlite').DatabaseSync)(workerData)
+      const database = new (require('node:sqlite').DatabaseSync)(workerData)
       database.exec('begin immediate')
       parentPort.once('message', () => setTimeout(() => database.close(), 50)).postMessage('writing')`,
       { eval: true, workerData: file },

@@ -5,30 +5,14 @@ import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { notNullNames, violationDetails } from '../constraint-violation.ts'
 
 interface SqliteError extends Error {
+  /** The extended result code. Missing if the driver itself has refused a call. */
   readonly errcode?: number
-  readonly sqliteExtendedCode?: number
 }
 
 const primary = { busy: 5, locked: 6, readonly: 8, ioerr: 10, corrupt: 11, full: 13, cantopen: 14, auth: 23, notadb: 26 }
 
-/** The message of both SQLITE_CORRUPT and SQLITE_CORRUPT_VTAB. */
-export const malformedMessage = 'database disk image is malformed'
-
-/** The result codes by message (sqlite3_errstr). The driver provides no code for errors from `all` and `iterate`. */
-const messages: Readonly<Record<string, number>> = {
-  'database is locked': primary.busy,
-  'database table is locked': primary.locked,
-  'attempt to write a readonly database': primary.readonly,
-  'disk I/O error': primary.ioerr,
-  [malformedMessage]: primary.corrupt,
-  'database or disk is full': primary.full,
-  'unable to open database file': primary.cantopen,
-  'authorization denied': primary.auth,
-  'file is not a database': primary.notadb,
-}
-
 /** SQLITE_CORRUPT_VTAB does not mean a damaged file: ordinary statements can make the index of a virtual table inconsistent. */
-export const corruptVirtualTable = 267
+const corruptVirtualTable = 267
 const virtualTableRemedy =
   ". The index of a virtual table does not match its content. Rebuild the index, as with the 'rebuild' command of FTS5."
 
@@ -68,9 +52,8 @@ function codeOf(primaryCode: number): ErrorCode {
 /** An existing `HeadraceError` is returned unchanged. */
 export function sqliteError(name: string, error: unknown, statement?: string): HeadraceError {
   if (HeadraceError.is(error)) return error
-  const { errcode, sqliteExtendedCode } = error as SqliteError
+  const { errcode: extended = 0 } = error as SqliteError
   const message = errorMessage(error)
-  const extended = sqliteExtendedCode ?? errcode ?? messages[message] ?? 0
   const code = extended === corruptVirtualTable ? 'sql-failed' : codeOf(extended & 0xff)
   const remedy = extended === corruptVirtualTable ? virtualTableRemedy : (limits.get(message) ?? '')
   const what = statement === undefined ? '' : ` in ${JSON.stringify(statement.length > 200 ? `${statement.slice(0, 200)}…` : statement)}`
@@ -116,7 +99,7 @@ function violatedNames(extended: number, message: string): string[] | null {
 /** The extended result codes SQLITE_CONSTRAINT_PRIMARYKEY and SQLITE_CONSTRAINT_ROWID. */
 const primaryKeys = [1_555, 2_579]
 
-/** SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error for which the driver reports no extended code. */
+/** SQLITE_IOERR_FSYNC, SQLITE_IOERR_DIR_FSYNC, and an I/O error that names no operation. */
 const syncFailures: readonly unknown[] = [1_034, 1_290, primary.ioerr]
 
 export function mayBeFailedSync({ details }: HeadraceError): boolean {

@@ -3,7 +3,7 @@
  * its process exits, even after a crash. The next process can therefore take over immediately, without waiting for a
  * lease to expire.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { inheritPermissions } from '../../std/os/private-files.ts'
 import { openToWrite } from './file.ts'
 import { sqliteError } from './errors.ts'
@@ -14,7 +14,7 @@ import { sqliteError } from './errors.ts'
  * lock.
  */
 export function lockFile(path: string, guarded?: string): () => void {
-  let database: DatabaseSyncInstance | null = null
+  let database: DatabaseSync | null = null
   try {
     database = openToWrite(path)
     inheritPermissions(path, guarded)

@@ -10,13 +10,12 @@
 import { accessSync, constants, existsSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { resolve } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
 import { warnOfExposedFiles } from '../../std/os/permission-warnings.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { sqliteError } from './errors.ts'
-import { loadSqlite } from './library.ts'
 
 export type Synchronous = 'full' | 'normal'
 
@@ -27,9 +26,9 @@ export interface SetUp {
    * without the write lock, so that an up-to-date file never waits for that lock. It is called again once the lock is
    * held.
    */
-  isDue(database: DatabaseSyncInstance): boolean
+  isDue(database: DatabaseSync): boolean
   /** Runs in one transaction that holds the write lock. */
-  run(database: DatabaseSyncInstance): void
+  run(database: DatabaseSync): void
 }
 
 export interface OpenOptions {
@@ -42,7 +41,7 @@ export interface OpenOptions {
   /** Runs while the file is being opened. If it rejects the file, the journal mode is left unchanged. */
   readonly setUp?: SetUp
   /** Creates the user's tables. It runs outside any transaction, because the user's SQL may contain pragmas and transactions. */
-  readonly define?: (database: DatabaseSyncInstance) => void
+  readonly define?: (database: DatabaseSync) => void
 }
 
 /** How long `setUp` and `define` block the thread while they wait for other processes, which may start at the same time. */
@@ -52,15 +51,13 @@ const walRetryMs = 5
 const readOnlyRollback = 776
 
 /** Opens a writable connection without applying any settings. A missing file is created with private permissions. */
-export function openToWrite(path: string): DatabaseSyncInstance {
-  const { DatabaseSync } = loadSqlite()
+export function openToWrite(path: string): DatabaseSync {
   makeDatabaseFile(path)
   return allowLargeRowids(new DatabaseSync(path))
 }
 
 /** Opens a read-only connection without applying any settings. Closing this connection does not modify the file. */
-export function openToRead(path: string): DatabaseSyncInstance {
-  const { DatabaseSync } = loadSqlite()
+export function openToRead(path: string): DatabaseSync {
   rollBackJournal(path)
   return new DatabaseSync(path, { readOnly: true })
 }
@@ -74,8 +71,7 @@ export function rollBackJournal(path: string): void {
 }
 
 function readErrorCode(path: string, readOnly: boolean): unknown {
-  const { DatabaseSync } = loadSqlite()
-  let database: DatabaseSyncInstance | null = null
+  let database: DatabaseSync | null = null
   try {
     database = new DatabaseSync(path, { readOnly })
     database.exec('pragma schema_version')
@@ -96,9 +92,9 @@ function checkWritable(name: string, path: string): void {
   }
 }
 
-export function openDatabase(name: string, path: string, options: OpenOptions): DatabaseSyncInstance {
+export function openDatabase(name: string, path: string, options: OpenOptions): DatabaseSync {
   const { busyTimeoutMs = 250, cacheKiB = 2_000, setUp, define } = options
-  let database: DatabaseSyncInstance | null = null
+  let database: DatabaseSync | null = null
   try {
     database = options.readOnly === true ? openToRead(path) : openToWrite(path)
     const waitMs = (setUp ?? define) === undefined ? busyTimeoutMs : setUpBusyMs
@@ -122,7 +118,7 @@ export function openDatabase(name: string, path: string, options: OpenOptions): 
 }
 
 /** Retries while the file is busy, because SQLite ignores `busy_timeout` when it upgrades a read lock to a write lock. */
-function enableWal(name: string, database: DatabaseSyncInstance, waitMs: number): void {
+function enableWal(name: string, database: DatabaseSync, waitMs: number): void {
   const deadline = performance.now() + waitMs
   for (;;) {
     try {
@@ -136,7 +132,7 @@ function enableWal(name: string, database: DatabaseSyncInstance, waitMs: number)
 }
 
 /** Never leaves a transaction open. SQLite's errors are thrown unchanged, including the busy error. */
-export function setUpFile(database: DatabaseSyncInstance, setUp: SetUp): void {
+export function setUpFile(database: DatabaseSync, setUp: SetUp): void {
   if (!setUp.isDue(database)) return
   database.exec('begin immediate')
   try {
@@ -162,13 +158,13 @@ export const fileLocation = (file: string): string => `${hostname()}:${resolve(f
  * reports the last rowid as a number, and otherwise throws after the statement has taken effect. So does every later
  * `run`, even that of a commit.
  */
-function allowLargeRowids(database: DatabaseSyncInstance): DatabaseSyncInstance {
+function allowLargeRowids(database: DatabaseSync): DatabaseSync {
   const prepare = database.prepare.bind(database)
   let resultQuery: ReturnType<typeof prepare> | undefined
   const safePrepare: typeof prepare = (...args) => {
     const statement = prepare(...args)
     const run = statement.run.bind(statement)
-    const safeRun: typeof run = (...parameters) => {
+    const safeRun = (...parameters: Parameters<typeof run>): ReturnType<typeof run> => {
       try {
         return run(...parameters)
       } catch (error) {

@@ -6,7 +6,7 @@
  * later steps when it opens the file. The text of that script must never change, because users may have included it as
  * a step in their own migrations.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import {
@@ -25,10 +25,10 @@ import type { SetUp } from './file.ts'
 /** Returns the script that creates the tables in version 1. The script is idempotent. */
 export const sqliteScript = ({ steps }: Tables): string => (steps[0] as Step).sql
 
-const selectNumber = (database: DatabaseSyncInstance, expression: string): number =>
+const selectNumber = (database: DatabaseSync, expression: string): number =>
   Number((database.prepare(`select ${expression} as answer`).get() as { readonly answer: number | null }).answer)
 
-const hasObject = (database: DatabaseSyncInstance, name: string): boolean =>
+const hasObject = (database: DatabaseSync, name: string): boolean =>
   selectNumber(database, `exists (select 1 from sqlite_master where name = '${name}')`) === 1
 
 /** By default, an empty index's name has the version. SQLite has no table comments, and `user_version` is the user's. */
@@ -43,32 +43,32 @@ function recordOf(tables: Tables): VersionRecord {
   }
 }
 
-const isOfFirstRelease = (database: DatabaseSyncInstance, { fromFirstRelease }: Tables): boolean =>
+const isOfFirstRelease = (database: DatabaseSync, { fromFirstRelease }: Tables): boolean =>
   fromFirstRelease !== undefined && selectNumber(database, fromFirstRelease.found) === 1
 
 /** Checks all tables that the script creates, because a single matching name could belong to a table of the user. */
-export const hasTables = (database: DatabaseSyncInstance, tables: Tables): boolean =>
+export const hasTables = (database: DatabaseSync, tables: Tables): boolean =>
   createdTables(tables).every(({ name }) => hasObject(database, name))
 
 /** Returns 0 if the tables are missing, or have the layout of Headrace's first release. */
-export function sqliteVersion(database: DatabaseSyncInstance, tables: Tables): number {
+export function sqliteVersion(database: DatabaseSync, tables: Tables): number {
   const { table, read } = recordOf(tables)
   return (table !== null && !hasObject(database, table)) || isOfFirstRelease(database, tables) ? 0 : selectNumber(database, read)
 }
 
 /** Earlier releases ran step 1 without a transaction, so a killed process may have left out a table or an index. */
-const lacksPart = (database: DatabaseSyncInstance, tables: Tables): boolean =>
+const lacksPart = (database: DatabaseSync, tables: Tables): boolean =>
   [...sqliteScript(tables).matchAll(/(?:table|index) if not exists (\w+)/g)].some(([, name = '']) => !hasObject(database, name))
 
 /** Returns true if `runSqliteSteps` has work to do. Only reads. Throws if the tables are newer than this version. */
-export function lacksSteps(database: DatabaseSyncInstance, tables: Tables, where: string): boolean {
+export function lacksSteps(database: DatabaseSync, tables: Tables, where: string): boolean {
   const version = sqliteVersion(database, tables)
   refuseNewer(tables, where, version)
   return version < lastVersion(tables) || (version === 1 && lacksPart(database, tables))
 }
 
 /** The caller must be in a transaction that holds the write lock. Throws if the tables are newer than this version. */
-export function runSqliteSteps(database: DatabaseSyncInstance, tables: Tables, where: string): void {
+export function runSqliteSteps(database: DatabaseSync, tables: Tables, where: string): void {
   if (tables.fromFirstRelease !== undefined && isOfFirstRelease(database, tables)) database.exec(tables.fromFirstRelease.sql)
   const found = sqliteVersion(database, tables)
   refuseNewer(tables, where, found)
@@ -86,7 +86,7 @@ export const stepsSetUp = (tables: Tables, where: string): SetUp => ({
   run: (database) => runSqliteSteps(database, tables, where),
 })
 
-function probeColumns(database: DatabaseSyncInstance, tables: Tables, where: string): void {
+function probeColumns(database: DatabaseSync, tables: Tables, where: string): void {
   const probe = columnsProbe(tables)
   try {
     if (probe !== null) database.exec(`select ${probe}`)

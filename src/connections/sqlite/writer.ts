@@ -11,7 +11,7 @@
  * is actually there. SQLite's automatic checkpoints hide a failed fsync, so this class runs the checkpoints of the
  * write-ahead log (WAL) itself.
  */
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync, StatementSync } from 'node:sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { type OpenOptions, openDatabase, type Synchronous } from './file.ts'
@@ -45,11 +45,11 @@ export interface WalPages {
 export class SqliteWriter {
   readonly name: string
   /** Begin and end transactions only through the methods of this class. */
-  readonly database: DatabaseSyncInstance
+  readonly database: DatabaseSync
   readonly lifetime: Lifetime
   /** Identifies the file in the write queue. All connections to the same file have the same key. */
   readonly #fileKey: unknown
-  readonly #statements = new Map<string, StatementSyncInstance>()
+  readonly #statements = new Map<string, StatementSync>()
   #synchronous: Synchronous
   #nextWalCheckAt: number
   #endTurn: (() => void) | null = null
@@ -68,10 +68,10 @@ export class SqliteWriter {
   }
 
   /** For a component that is being opened. If a statement cannot be prepared, closes the writer and throws. */
-  prepare<Name extends string>(texts: Readonly<Record<Name, string>>): Readonly<Record<Name, StatementSyncInstance>> {
+  prepare<Name extends string>(texts: Readonly<Record<Name, string>>): Readonly<Record<Name, StatementSync>> {
     try {
       const prepared = Object.entries<string>(texts).map(([name, text]) => [name, this.database.prepare(text)])
-      return Object.fromEntries(prepared) as Record<Name, StatementSyncInstance>
+      return Object.fromEntries(prepared) as Record<Name, StatementSync>
     } catch (error) {
       this.close()
       throw sqliteError(this.name, error)
@@ -197,7 +197,7 @@ export class SqliteWriter {
   checkpoint(mode: 'noop' | 'passive' | 'truncate'): WalPages {
     this.check()
     try {
-      return this.#statement(checkpoints[mode]).get() as WalPages
+      return this.#statement(checkpoints[mode]).get() as unknown as WalPages
     } catch (error) {
       throw this.handleError(error)
     }
@@ -223,11 +223,9 @@ export class SqliteWriter {
     )
   }
 
-  /** An open transaction is rolled back first, because the driver would otherwise keep its lock. */
+  /** Rolls back an open transaction, which also ends its turn. */
   close(): void {
     this.rollback()
-    // Drop the prepared statements, because the driver keeps a connection alive as long as any of its statements exist.
-    this.#statements.clear()
     try {
       if (this.database.isOpen) this.database.close()
     } catch (error) {
@@ -252,11 +250,11 @@ export class SqliteWriter {
     const files = this.#statement('pragma database_list').all() as { readonly name: string; readonly file: string }[]
     return files.slice(1).some(({ name, file }) => {
       const pragma = `pragma "${name.replaceAll('"', '""')}".wal_checkpoint(noop)`
-      return file !== '' && (this.#statement(pragma).get() as WalPages).log >= walPagesMax
+      return file !== '' && (this.#statement(pragma).get() as unknown as WalPages).log >= walPagesMax
     })
   }
 
-  #statement(text: string): StatementSyncInstance {
+  #statement(text: string): StatementSync {
     const known = this.#statements.get(text)
     if (known !== undefined) return known
     const statement = this.database.prepare(text)

@@ -11,7 +11,7 @@
  *   opens the file finds out whether the commit survived.
  */
 import { dirname } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { makeFolder } from '../../std/os/private-files.ts'
@@ -44,7 +44,7 @@ export interface ConnectionsOptions {
 
 interface OpenConnections {
   readonly writer: SqliteWriter
-  readonly reader: DatabaseSyncInstance
+  readonly reader: DatabaseSync
   readonly writeMethods: DatabaseMethods
   readonly readMethods: DatabaseMethods
   /** `systemTables` uses the writer connection, and `committedTables` the read-only connection. */
@@ -236,7 +236,7 @@ export class Connections {
     writer.checkpoint('passive')
   }
 
-  #assertWalMode(writer: DatabaseSyncInstance): void {
+  #assertWalMode(writer: DatabaseSync): void {
     const { journal_mode: mode } = writer.prepare('pragma journal_mode').get() as { readonly journal_mode: string }
     if (mode === 'wal') return
     throw new HeadraceError(

@@ -3,7 +3,7 @@
  * reports the same code when AUTOINCREMENT has run out of values, or when a temporary file does not fit on disk. In
  * those two cases, only one statement fails.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { diskUsage } from '../../std/os/machine.ts'
 
@@ -16,7 +16,7 @@ const defaultPagesMax = 2 ** 30 - 1
  * Returns false if the check fails. SQLite does not shrink the WAL on rollback, so a disk that the WAL has filled is
  * still full when this check runs.
  */
-export function canGrow(database: DatabaseSyncInstance): boolean {
+export function canGrow(database: DatabaseSync): boolean {
   try {
     const path = database.location()
     const { max_page_count: pagesMax } = database.prepare('pragma max_page_count').get() as { readonly max_page_count: number }

@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { chmodSync, copyFileSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openToWrite } from '../../connections/sqlite/file.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
@@ -25,7 +25,7 @@ const schema = `
 
 let folder: string
 const opened: Participant[] = []
-const others: DatabaseSyncInstance[] = []
+const others: DatabaseSync[] = []
 beforeEach(() => {
   folder = mkdtempSync(join(tmpdir(), 'headrace-traps-'))
 })
@@ -46,7 +46,7 @@ async function open(name = 'shop', options: { readonly file?: string; readonly s
 }
 
 /** Opens a separate connection to the file, which simulates another program. */
-function other(file = path()): DatabaseSyncInstance {
+function other(file = path()): DatabaseSync {
   const database = openToWrite(file)
   others.push(database)
   return database
@@ -77,7 +77,7 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
     others.pop()
     const one = await open()
     const branch = await begin(one)
-    const client = branch.client as DatabaseSyncInstance
+    const client = branch.client as DatabaseSync
     expect(client.prepare('pragma journal_mode').get()).toEqual({ journal_mode: 'wal' })
     // The value 2 means FULL. With NORMAL, a power cut can lose acknowledged commits.
     expect(client.prepare('pragma synchronous').get()).toEqual({ synchronous: 2 })
@@ -137,7 +137,7 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
   it('commits no rows and no marker after the transaction was rolled back through the raw client', async () => {
     const one = await open()
     const branch = await begin(one)
-    ;(branch.client as DatabaseSyncInstance).exec('rollback')
+    ;(branch.client as DatabaseSync).exec('rollback')
     expect(await codeOf(add(branch, 'alone'))).toBe('transaction-closed')
     expect(await codeOf(branch.commit())).toBe('transaction-closed')
     expect(await one.marker(branch.gid)).toBe(null)
@@ -146,11 +146,11 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
 
   it('runs a write statement that the app reuses in the open transaction, and refuses it if no transaction is open', async () => {
     const one = await open()
-    let insert: ReturnType<DatabaseSyncInstance['prepare']> | undefined
+    let insert: ReturnType<DatabaseSync['prepare']> | undefined
     const ends = ['commit', 'abort', 'commit'] as const
     for (const [n, end] of ends.entries()) {
       const branch = await begin(one)
-      insert ??= (branch.client as DatabaseSyncInstance).prepare('insert into item (id, n) values (?, 1)')
+      insert ??= (branch.client as DatabaseSync).prepare('insert into item (id, n) values (?, 1)')
       insert.run(`${end} ${n}`)
       expect(branch.wrote).toBe(true)
       await branch[end]()
@@ -162,7 +162,7 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
   it('runs a read statement that the app reuses, whether or not a transaction is open', async () => {
     const one = await open()
     const branch = await begin(one)
-    const client = branch.client as DatabaseSyncInstance
+    const client = branch.client as DatabaseSync
     const reads = [
       client.prepare('select count(*) as n from item'),
       client.prepare('with all_of as (select * from item) select count(*) as n from all_of'),
@@ -176,7 +176,7 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
   it('refuses statements from a tag store after the transaction that created the store has ended', async () => {
     const one = await open()
     const branch = await begin(one)
-    const statements = (branch.client as DatabaseSyncInstance).createTagStore()
+    const statements = (branch.client as DatabaseSync).createTagStore()
     statements.run`insert into item (id, n) values (${'a'}, 1)`
     await branch.commit()
     expect(() => statements.run`insert into item (id, n) values (${'late'}, 1)`).toThrow(
@@ -188,7 +188,7 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
   it('refuses writes through the raw client after a statement on that client has rolled back the transaction', async () => {
     const one = await open()
     const branch = await begin(one)
-    const client = branch.client as DatabaseSyncInstance
+    const client = branch.client as DatabaseSync
     client.exec("insert into item (id, n) values ('a', 1)")
     expect(() => client.exec("insert or rollback into item (id, n) values ('a', 1)")).toThrow('UNIQUE')
     expect(() => client.exec("insert into item (id, n) values ('alone', 1)")).toThrow(
@@ -201,7 +201,7 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
   it('rolls back the whole transaction when the disk is full, and accepts writes again when there is free space', async () => {
     const one = await open()
     const branch = await begin(one)
-    const client = branch.client as DatabaseSyncInstance
+    const client = branch.client as DatabaseSync
     const { page_count: pages } = client.prepare('pragma page_count').get() as { page_count: number }
     client.exec(`pragma max_page_count = ${pages + 2}`)
     await add(branch, 'small')
@@ -210,7 +210,7 @@ describe("durability and atomicity: a coordinator's SQLite file", () => {
     await branch.abort()
     expect(await ids(one)).toEqual([])
     const next = await begin(one)
-    ;(next.client as DatabaseSyncInstance).exec('pragma max_page_count = 1000000')
+    ;(next.client as DatabaseSync).exec('pragma max_page_count = 1000000')
     await add(next, 'a')
     await next.commit()
     expect(await ids(one)).toEqual(['a'])
@@ -411,9 +411,8 @@ describe('opening a SQLite file', () => {
     await (await open()).close()
     chmodSync(path(), 0o444)
     chmodSync(folder, 0o777)
-    // File permissions do not apply to root, so a child process loads SQLite and then becomes an unprivileged user.
+    // File permissions do not apply to root, so a child process loads Headrace and then becomes an unprivileged user.
     const program = `import { sqlite } from 'headrace/sqlite'
-      import '@photostructure/sqlite'
       if (process.getuid() === 0) process.setuid(65_534)
       await sqlite('shop', { file: process.argv[1] }).connect().then((shop) => shop.close(), ({ code }) => console.log(code))`
     const { stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program, path()], { encoding: 'utf8' })

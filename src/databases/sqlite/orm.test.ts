@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
 import type { Row } from '../contract.ts'
 import { ormConformance } from '../../../test/support/databases/orm-conformance.ts'

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterAll, beforeAll, describe, it } from 'vitest'
 import { participantConformance } from '../../../test/support/databases/participant-conformance.ts'
 import { sqlite } from './database.ts'
@@ -36,9 +36,9 @@ participantConformance({ describe, it }, 'sqlite', {
     client.close()
   },
   insertRaw: async (client, id, n) => {
-    ;(client as DatabaseSyncInstance).prepare('insert into item (id, n) values (?, ?)').run(id, n)
+    ;(client as DatabaseSync).prepare('insert into item (id, n) values (?, ?)').run(id, n)
   },
-  releaseClient: (client) => (client as DatabaseSyncInstance).close(),
+  releaseClient: (client) => (client as DatabaseSync).close(),
   concurrent: false,
   migratesItself: true,
 })

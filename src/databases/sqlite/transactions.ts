@@ -5,7 +5,7 @@
  * Do not use this for a database of an app, whose commits are controlled by home (`src/home`).
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database } from '../contract.ts'
 import { deferred } from '../../std/async/deferred.ts'
@@ -15,6 +15,7 @@ import { Lifetime } from '../../std/async/lifetime.ts'
 import { Semaphore } from '../../std/async/semaphore.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { SqliteWriter } from '../../connections/sqlite/writer.ts'
+import { rebuildBuildDependentIndexes } from './build-dependent-indexes.ts'
 import { writeHandle } from './database-handles.ts'
 import { DatabaseMethods } from './methods/database-methods.ts'
 import { upgradeUserCreatedTables } from './system-tables/user-created-tables.ts'
@@ -79,9 +80,10 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   const { file, schema, timeoutMs = 5_000 } = options
   checkInteger('timeoutMs', timeoutMs, 10, 600_000)
   const lifetime = new Lifetime(() => new HeadraceError('sql-failed', `SQLite '${file}' is closed: do not use it after close().`))
-  const define = (database: DatabaseSyncInstance): void => {
+  const define = (database: DatabaseSync): void => {
     database.exec(schema ?? '')
     upgradeUserCreatedTables(file, database)
+    rebuildBuildDependentIndexes(database)
   }
   const writer = new SqliteWriter(file, file, { synchronous: 'full', define, lifetime })
   const methods = new DatabaseMethods(file, writer.database)

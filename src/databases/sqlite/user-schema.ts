@@ -2,12 +2,12 @@
  * Applies the user's schema to a SQLite file. The schema is either a single SQL string that runs at every start, or a
  * list of migration steps. Each step runs once, in the same transaction that records its step number.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
-import { loadSqlite } from '../../connections/sqlite/library.ts'
+import { constants, type DatabaseSync } from 'node:sqlite'
 import { type SetUp, setUpFile } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { digestOf } from '../../std/hash.ts'
+import { rebuildBuildDependentIndexes } from './build-dependent-indexes.ts'
 import { upgradeUserCreatedTables } from './system-tables/user-created-tables.ts'
 
 export type Schema = string | readonly string[]
@@ -18,7 +18,7 @@ const stepTable = 'create table if not exists headrace_schema (step integer prim
  * Never leaves a transaction open. Throws 'sql-busy' if another connection is writing, and may also throw 'sql-failed',
  * 'schema-differs' or 'tables-outdated'.
  */
-export function applyUserSchema(name: string, database: DatabaseSyncInstance, schema: Schema | null): void {
+export function applyUserSchema(name: string, database: DatabaseSync, schema: Schema | null): void {
   let text: string | undefined
   try {
     if (typeof schema === 'string') {
@@ -29,6 +29,7 @@ export function applyUserSchema(name: string, database: DatabaseSyncInstance, sc
     } else if (schema !== null) applySteps(name, database, schema, (step) => (text = step))
     text = undefined
     upgradeUserCreatedTables(name, database)
+    rebuildBuildDependentIndexes(database)
   } catch (error) {
     throw sqliteError(name, error, text)
   } finally {
@@ -36,7 +37,7 @@ export function applyUserSchema(name: string, database: DatabaseSyncInstance, sc
   }
 }
 
-function applySteps(name: string, database: DatabaseSyncInstance, steps: readonly string[], onStep: (step: string) => void): void {
+function applySteps(name: string, database: DatabaseSync, steps: readonly string[], onStep: (step: string) => void): void {
   const nextStep: SetUp = {
     isDue: () => checkSteps(name, database, steps) <= steps.length,
     run() {
@@ -60,7 +61,7 @@ function applySteps(name: string, database: DatabaseSyncInstance, steps: readonl
   }
 }
 
-function checkForeignKeys(name: string, database: DatabaseSyncInstance, number: number): void {
+function checkForeignKeys(name: string, database: DatabaseSync, number: number): void {
   const violation = database.prepare('pragma foreign_key_check').get() as { readonly table: string } | undefined
   if (violation === undefined) return
   throw new HeadraceError(
@@ -71,9 +72,11 @@ function checkForeignKeys(name: string, database: DatabaseSyncInstance, number: 
 }
 
 /** Returns the number of the first missing step, without writing. Throws 'schema-differs' if the applied steps differ. */
-export function checkSteps(name: string, database: DatabaseSyncInstance, steps: readonly string[]): number {
+export function checkSteps(name: string, database: DatabaseSync, steps: readonly string[]): number {
   const hasStepTable = database.prepare("select 1 from sqlite_master where name = 'headrace_schema'").get() !== undefined
-  const applied = hasStepTable ? (database.prepare('select step, digest from headrace_schema order by step').all() as AppliedStep[]) : []
+  const applied = hasStepTable
+    ? (database.prepare('select step, digest from headrace_schema order by step').all() as unknown as AppliedStep[])
+    : []
   if (applied.length > steps.length)
     throw new HeadraceError(
       'schema-differs',
@@ -95,8 +98,7 @@ interface AppliedStep {
 }
 
 /** A COMMIT inside a step could leave the step partially applied. */
-function execWithoutTransactionControl(name: string, database: DatabaseSyncInstance, step: string): void {
-  const { constants } = loadSqlite()
+function execWithoutTransactionControl(name: string, database: DatabaseSync, step: string): void {
   let refused = false
   database.setAuthorizer((action) => {
     refused ||= action === constants.SQLITE_TRANSACTION

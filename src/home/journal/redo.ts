@@ -63,7 +63,7 @@ function missingRedo(journal: Journal, file: AppFile): Redo[] {
     refuse(`is an old copy: it has batch ${fileBatch}, and ${journal.file.path} relies on batch ${known.dropped}`)
   const rows = journal.file
     .statement('select batch, file as name, changes, crc from redo where file = ? and batch > ? order by batch')
-    .all(name, fileBatch) as (Redo & { crc: number })[]
+    .all(name, fileBatch) as unknown as (Redo & { crc: number })[]
   for (const { batch, changes, crc } of rows)
     if (crc32(changes) !== crc) throw corruptFileError(journal.file, `the redo of batch ${batch} for '${name}' has a wrong checksum`)
   return rows

@@ -9,7 +9,7 @@
  * - The in-memory state of Headrace's tables changes only after the commit.
  */
 import { statSync } from 'node:fs'
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync, StatementSync } from 'node:sqlite'
 import { retryWhileBusy } from '../../connections/sqlite/busy-retry.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { type WalPages, SqliteWriter } from '../../connections/sqlite/writer.ts'
@@ -44,8 +44,8 @@ const insertSizes = [32, 8, 1]
 export class AppFile {
   readonly name: string
   readonly path: string
-  readonly #statements = new Map<string, StatementSyncInstance>()
-  #database: DatabaseSyncInstance | null
+  readonly #statements = new Map<string, StatementSync>()
+  #database: DatabaseSync | null
   #writer: SqliteWriter | null = null
   #methods: DatabaseMethods | null = null
   #identity: FileIdentity | null = null
@@ -88,7 +88,7 @@ export class AppFile {
     return this.#database !== null
   }
 
-  get database(): DatabaseSyncInstance {
+  get database(): DatabaseSync {
     if (this.#database === null) throw new HeadraceError('internal', `SQLite '${this.name}' is not open.`)
     return this.#database
   }
@@ -113,7 +113,7 @@ export class AppFile {
   }
 
   /** Caches the statement. The cache stays small, because Headrace uses few distinct texts. */
-  statement(text: string): StatementSyncInstance {
+  statement(text: string): StatementSync {
     const known = this.#statements.get(text)
     if (known !== undefined) return known
     const statement = this.database.prepare(text)
@@ -224,7 +224,6 @@ export class AppFile {
     else this.#writer.close()
     this.#writer = null
     this.#database = null
-    // The driver holds a connection open as long as any of its prepared statements exists.
     this.#statements.clear()
   }
 

@@ -1,5 +1,5 @@
 /** Reads the committed data of a SQLite file from any process, while the owner may be writing to the file. */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { openDatabase } from '../../connections/sqlite/file.ts'
 import type { ReadDatabase } from '../../databases/contract.ts'
 import type { Snapshot, SnapshotSource } from '../../databases/snapshot-contract.ts'
@@ -22,12 +22,12 @@ export interface FileReader {
 }
 
 interface ReadConnection {
-  readonly database: DatabaseSyncInstance
+  readonly database: DatabaseSync
   readonly methods: DatabaseMethods
 }
 
 export function openFileReader({ name, path }: FileOptions): FileReader {
-  const opened = new Set<DatabaseSyncInstance>()
+  const opened = new Set<DatabaseSync>()
   const idle: ReadConnection[] = []
 
   function connect(cacheKiB: number): ReadConnection {

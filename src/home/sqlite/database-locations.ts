@@ -3,7 +3,7 @@
  * load the app's code.
  */
 import { basename, dirname, isAbsolute, relative } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { DecisionTable } from '../../databases/sqlite/system-tables/decision-table.ts'
 import { claimGidOf } from '../../databases/sql/ownership-claim-key.ts'
 import { noteOf } from '../servers/recovery.ts'
@@ -31,8 +31,8 @@ export function writeClaim(home: AppFile, app: string): void {
   if (notes.find(claimGidOf(app)) === null) notes.insert(noteOf(claimGidOf(app), []))
 }
 
-export function readLocations(home: DatabaseSyncInstance): DatabaseLocation[] {
-  return home.prepare('select name, file from headrace_place order by name').all() as DatabaseLocation[]
+export function readLocations(home: DatabaseSync): DatabaseLocation[] {
+  return home.prepare('select name, file from headrace_place order by name').all() as unknown as DatabaseLocation[]
 }
 
 function relativeIfInside(folder: string, path: string): string {

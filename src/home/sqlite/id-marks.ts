@@ -145,5 +145,5 @@ function counterNameOf(file: AppFile, { table, column }: IdColumn): string | und
 }
 
 function selectText(file: AppFile, query: string, ...parameters: string[]): string | undefined {
-  return Object.values<string>(file.statement(query).get(...parameters) ?? {})[0]
+  return Object.values(file.statement(query).get(...parameters) ?? {})[0] as string | undefined
 }

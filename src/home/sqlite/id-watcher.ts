@@ -8,7 +8,7 @@
  * Temporary triggers, which run before the table's own, observe the rows. They stay until the file's schema changes,
  * because in a transaction that creates one, each rollback to a savepoint reads the whole schema again.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import type { IdColumn, IdRequest } from '../../databases/sql/id-reservation.ts'
 import { quoteIdentifier } from '../../std/text/sql-names.ts'
 import { dropTemporaryTriggers } from './temporary-triggers.ts'
@@ -19,18 +19,18 @@ interface WatchedTable extends IdColumn {
 }
 
 export class IdWatcher {
-  readonly #database: DatabaseSyncInstance
+  readonly #database: DatabaseSync
   readonly #currentVersion: () => number
   #tables: WatchedTable[] = []
   #schemaVersion = 0
 
-  constructor(database: DatabaseSyncInstance, schemaVersion: () => number) {
+  constructor(database: DatabaseSync, schemaVersion: () => number) {
     this.#database = database
     this.#currentVersion = schemaVersion
-    database.function('headrace_note_id', { useBigIntArguments: true, directOnly: true }, (index: bigint, id: bigint | null) => {
+    database.function('headrace_note_id', { useBigIntArguments: true, directOnly: true }, (index, id) => {
       const table = this.#tables[Number(index)] as WatchedTable
       if (id === null) table.generatesIds = true
-      else noteStored(table, id)
+      else noteStored(table, id as bigint)
       return null
     })
   }

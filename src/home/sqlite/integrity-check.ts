@@ -3,7 +3,7 @@
  * refused here: a WAL that is damaged in the middle, and an old copy of a file next to a newer WAL.
  */
 import { existsSync, statSync } from 'node:fs'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { openToRead, rollBackJournal } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { refuseCoordinatorFile } from '../../databases/sqlite/system-tables/statements.ts'
@@ -27,7 +27,7 @@ export interface CheckedFile {
   /** Null if Headrace has not used the file before. */
   readonly marker: FileMarker | null
   /** Null if the file does not exist. It is read-only, because closing the last writable connection would checkpoint the WAL. */
-  readonly reader: DatabaseSyncInstance | null
+  readonly reader: DatabaseSync | null
 }
 
 /**
@@ -51,7 +51,7 @@ export function checkIntegrity({ name, path, schema }: FileOptions, isHome: bool
       'data-corrupt',
       `has a damaged WAL: ${wal.badFrame < 0 ? 'the header' : `frame ${wal.badFrame + 1}`} of ${path}-wal is corrupt, with ${wal.commitsAfter} commits after it. Restore the file and its WAL from a backup.`,
     )
-  let reader: DatabaseSyncInstance | null = null
+  let reader: DatabaseSync | null = null
   try {
     reader = openToRead(path)
     refuseCoordinatorFile(name, path, reader)

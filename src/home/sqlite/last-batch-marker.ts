@@ -10,8 +10,7 @@
  */
 import { pathToFileURL } from 'node:url'
 import { crc32 } from 'node:zlib'
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
-import { loadSqlite } from '../../connections/sqlite/library.ts'
+import { DatabaseSync, type StatementSync } from 'node:sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { lastVersion, refuseNewer, type Tables } from '../../connections/migration-steps.ts'
 import { homeTables, markerSignature, secondaryTables } from './tables.ts'
@@ -22,7 +21,7 @@ interface MarkedFile {
   readonly path: string
   /** This process's copy of the marker. */
   marker: FileMarker | null
-  statement(text: string): StatementSyncInstance
+  statement(text: string): StatementSync
   afterCommit(action: () => void): void
 }
 
@@ -63,7 +62,7 @@ const moveFormats = { closed: `${markerSignature}7001`, moved: `${markerSignatur
 export type MoveState = keyof typeof moveFormats
 
 /** Returns how far the move of a home has progressed, or null if the home is not moving. The file must have a marker. */
-export function moveStateOf(database: DatabaseSyncInstance): MoveState | null {
+export function moveStateOf(database: DatabaseSync): MoveState | null {
   const { format } = database.prepare('select format from headrace_home').get() as MarkerRow
   return format === moveFormats.closed ? 'closed' : format === moveFormats.moved ? 'moved' : null
 }
@@ -83,7 +82,7 @@ const moveRefusals: Readonly<Record<MoveState, string>> = {
 }
 
 /** Returns null if the file has no marker. Throws 'data-version' or 'data-corrupt', or 'home-moved' unless `mayMove` is true. */
-export function readMarker(database: DatabaseSyncInstance, path: string, mayMove = false): FileMarker | null {
+export function readMarker(database: DatabaseSync, path: string, mayMove = false): FileMarker | null {
   if (database.prepare("select 1 from sqlite_master where name = 'headrace_home'").get() === undefined) return null
   const row = database.prepare('select * from headrace_home').get() as MarkerRow | undefined
   if (row === undefined) return null
@@ -104,7 +103,7 @@ export function readMarker(database: DatabaseSyncInstance, path: string, mayMove
 export const journalTable = 'headrace_partition'
 
 /** Returns the file's last batch from each journal. The keys consist of the journal's identity and the database name. */
-export function journalMarkers(database: DatabaseSyncInstance): Map<string, number> {
+export function journalMarkers(database: DatabaseSync): Map<string, number> {
   if (database.prepare("select 1 from pragma_table_info(?) where name = 'scope'").get(journalTable) === undefined) return new Map()
   const rows = database.prepare(`select scope, batch from ${journalTable}`).all() as { scope: string; batch: number }[]
   return new Map(rows.map(({ scope, batch }) => [scope, batch]))
@@ -114,8 +113,7 @@ export function journalMarkers(database: DatabaseSyncInstance): Map<string, numb
  * Opens only the main database file, without its WAL and without locks. Do not read the file with node:fs instead:
  * closing that descriptor would release all locks that SQLite holds on the file in this process.
  */
-export function openImmutable(path: string): DatabaseSyncInstance {
-  const { DatabaseSync } = loadSqlite()
+export function openImmutable(path: string): DatabaseSync {
   return new DatabaseSync(immutableUrl(path), { readOnly: true })
 }
 
@@ -127,7 +125,7 @@ export function immutableUrl(path: string): URL {
 
 /** Returns null if the batch cannot be read, for example during a checkpoint. */
 export function batchWithoutWal(path: string): number | null {
-  let database: DatabaseSyncInstance | null = null
+  let database: DatabaseSync | null = null
   try {
     database = openImmutable(path)
     return readMarker(database, path)?.batch ?? 0

@@ -3,7 +3,7 @@
  * A program that only reads the files of a stopped app, such as a backup, holds the lock in shared mode. A start is
  * refused if a node holds the lock, and waits if the lock is held in shared mode.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { openToWrite } from '../../connections/sqlite/file.ts'
 import { sqliteError } from '../../connections/sqlite/errors.ts'
 import { lockFile } from '../../connections/sqlite/file-lock.ts'
@@ -49,7 +49,7 @@ export function lockHomeAfterReaders(path: string, signal?: AbortSignal): Promis
 export function acquireSharedLock(path: string): (() => void) | null {
   precedeLockFile(path)
   const lock = `${path}.lock`
-  let database: DatabaseSyncInstance | null = null
+  let database: DatabaseSync | null = null
   try {
     database = openToWrite(lock)
     inheritPermissions(lock, path)

@@ -1,7 +1,7 @@
 /** Read-only access to a home file, for the command line and for choosing an app's home. Works whether or not a node is running. */
 import { readdirSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { openToRead } from '../../connections/sqlite/file.ts'
 import { DecisionTable } from '../../databases/sqlite/system-tables/decision-table.ts'
 import { claimPrefix } from '../../databases/sql/ownership-claim-key.ts'
@@ -105,7 +105,7 @@ export function readHomeSummary(path: string, mayMove = false): HomeSummary | nu
 }
 
 /** Returns undefined unless the home is a partition. See `ExchangeState` in `owner/follow-ups/cross-partition.ts`. */
-export function partitionCountIn(home: DatabaseSyncInstance): number | undefined {
+export function partitionCountIn(home: DatabaseSync): number | undefined {
   if (home.prepare("select 1 from sqlite_master where name = 'headrace_position'").get() === undefined) return undefined
   const { positions = '""' } = (home.prepare('select positions from headrace_position').get() ?? {}) as { positions?: string }
   const count = /"partition":"\d+ of (\d+)"/.exec(JSON.parse(positions) as string)?.[1]
@@ -123,8 +123,8 @@ export const isLostSeparateHome = (path: string): boolean =>
 
 export const fileHasAppRows = (path: string): boolean => tryRead(path, hasAppRows) === true
 
-function tryRead<T>(path: string, read: (database: DatabaseSyncInstance) => T): T | null {
-  let database: DatabaseSyncInstance | null = null
+function tryRead<T>(path: string, read: (database: DatabaseSync) => T): T | null {
+  let database: DatabaseSync | null = null
   try {
     // Do not open an empty file, because SQLite would delete the WAL next to it.
     if (statSync(path).size === 0) return null

@@ -6,7 +6,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, rmSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk } from '../../../test/crash/disk.ts'
 import { sqlite } from '../../databases/sqlite/database.ts'
@@ -21,7 +21,7 @@ const two = ['left', 'right'] as const
 
 afterEach(() => void vi.useRealTimers())
 
-function other(dataDir: string, name = 'left'): DatabaseSyncInstance {
+function other(dataDir: string, name = 'left'): DatabaseSync {
   return new DatabaseSync(join(dataDir, `${name}.sqlite`), { timeout: 10_000 })
 }
 

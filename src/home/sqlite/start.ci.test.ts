@@ -1,7 +1,7 @@
 /** Tests that a start detects problems with the SQLite files, reports them, and leaves every byte of the files unchanged. */
 import { chmodSync, copyFileSync, readdirSync, readFileSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, test } from 'vitest'
 import { sqlite } from '../../databases/sqlite/database.ts'
 import { commitOf, entryOf, outcomeOf, recordOf } from '../../../test/support/home/harness.ts'

@@ -9,7 +9,7 @@
  * a lock file without a stamp file counts as a stamp too.
  */
 import { closeSync, existsSync, statSync } from 'node:fs'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { sqliteVersion } from '../../connections/sqlite/migration-steps.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
@@ -22,14 +22,14 @@ import { homeTableNames, homeTables } from './tables.ts'
 /** The ASCII letters "Hdrc". */
 const stamp = 0x48647263
 
-const applicationIdOf = (database: DatabaseSyncInstance): unknown => database.prepare('pragma application_id').get()?.['application_id']
+const applicationIdOf = (database: DatabaseSync): unknown => database.prepare('pragma application_id').get()?.['application_id']
 
 /** Like the lock file, it lies beside the configured path, which may be a symbolic link. */
 const stampFileOf = (path: string): string => `${path}.stamp`
 
 const sizeOfStampFile = (path: string): number | undefined => statSync(stampFileOf(path), { throwIfNoEntry: false })?.size
 
-export function hasStamp(database: DatabaseSyncInstance, path: string): boolean {
+export function hasStamp(database: DatabaseSync, path: string): boolean {
   const id = applicationIdOf(database)
   if (id === stamp) return true
   // The lock file is looked for first, because a concurrent first start creates it last.
@@ -47,7 +47,7 @@ export function precedeLockFile(path: string): void {
   }
 }
 
-export function writeStamp(database: DatabaseSyncInstance): void {
+export function writeStamp(database: DatabaseSync): void {
   if (applicationIdOf(database) === 0) database.exec(`pragma application_id = ${stamp}`)
 }
 
@@ -61,17 +61,17 @@ export function writeStampFile(path: string): void {
   inheritPermissions(stampFileOf(path), path)
 }
 
-const tablesIn = (database: DatabaseSyncInstance): string[] =>
+const tablesIn = (database: DatabaseSync): string[] =>
   database
     .prepare("select name from pragma_table_list where schema = 'main' and type = 'table'")
     .all()
     .map(({ name }) => String(name))
 
-export const hasAppRows = (database: DatabaseSyncInstance): boolean =>
+export const hasAppRows = (database: DatabaseSync): boolean =>
   tablesIn(database).some((name) => !bookkeepingTables.test(name) && database.prepare(`select 1 from ${quoteIdentifier(name)}`).get())
 
 /** Returns a phrase for what a home has lost. Returns null if the file is an intact home, is no home, or has been reset. */
-export function lossIn(database: DatabaseSyncInstance, path: string, marker: FileMarker | null): string | null {
+export function lossIn(database: DatabaseSync, path: string, marker: FileMarker | null): string | null {
   const tables = tablesIn(database)
   if (marker === null) {
     // The app's other files also have headrace_home, and a coordinator's file has headrace_decision.
@@ -86,12 +86,12 @@ export function lossIn(database: DatabaseSyncInstance, path: string, marker: Fil
 }
 
 /** Removes the remains of a home, so that the next start creates a new home. Must run in a transaction. */
-export function eraseHome(database: DatabaseSyncInstance, path: string): void {
+export function eraseHome(database: DatabaseSync, path: string): void {
   for (const name of homeTableNames()) database.exec(`drop table if exists ${name}`)
   emptyStampFile(database, path)
   if (applicationIdOf(database) === stamp) database.exec('pragma application_id = 0')
 }
 
-export function emptyStampFile(database: DatabaseSyncInstance, path: string): void {
+export function emptyStampFile(database: DatabaseSync, path: string): void {
   if (hasStamp(database, path)) writeFile(stampFileOf(path), '', path)
 }

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { afterTest, createNotesApp, startForTest, sendCommand, temporaryFolder } from '../../../test/support/apps.ts'

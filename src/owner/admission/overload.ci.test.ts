@@ -1,6 +1,6 @@
 /** Tests what the callers of a real app receive while commands arrive faster than they can be written. */
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import {
   afterTest,

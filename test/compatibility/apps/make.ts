@@ -9,7 +9,7 @@
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { type Server, startMariadb, startPostgres } from '../../support/dev-servers/servers.ts'
 import { checkoutOf, runIn } from '../checkout.ts'
 import { dumpOf, runSql } from '../dumps.ts'

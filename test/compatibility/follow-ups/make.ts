@@ -9,7 +9,7 @@
 import { cpSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { startPostgres } from '../../support/dev-servers/servers.ts'
 import { checkoutOf, runIn } from '../checkout.ts'
 import { dumpOf, runSql } from '../dumps.ts'

@@ -1,4 +1,4 @@
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { createLocks } from '../../../src/components/lock/index.ts'
 import { mysqlFenced } from '../../../src/entries/mysql.ts'
 import { postgresFenced, postgresLocks } from '../../../src/entries/postgres.ts'

@@ -1,4 +1,4 @@
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import amqp from 'amqplib'
 import { mysql } from '../../../src/entries/mysql.ts'
 import { postgres, postgresQueue, postgresQueueSql } from '../../../src/entries/postgres.ts'

@@ -2,7 +2,7 @@
  * Tests upgrades from earlier releases in unusual conditions: the stored data is in a rare state, or other programs use
  * the database concurrently.
  */
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import pg from 'pg'
 import { postgres, postgresLocks, postgresQueue } from '../../../src/entries/postgres.ts'
 import { sqliteQueue } from '../../../src/entries/sqlite.ts'

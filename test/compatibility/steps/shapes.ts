@@ -2,7 +2,7 @@
  * Lists the columns, keys and indexes of all tables in a database. Each is described by one line that begins with the
  * name of its table.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { runSql } from '../dumps.ts'
 
 const inPostgres = `
@@ -35,4 +35,4 @@ export const shapeOnServer = async (url: string): Promise<string[]> =>
     .map((line) => line.replace(/\b(?:public|headrace)\./g, ''))
     .sort()
 
-export const shapeInFile = (database: DatabaseSyncInstance): string[] => linesIn(database.prepare(inSqlite).all())
+export const shapeInFile = (database: DatabaseSync): string[] => linesIn(database.prepare(inSqlite).all())

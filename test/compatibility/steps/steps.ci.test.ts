@@ -5,7 +5,7 @@
 import { copyFileSync, existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { hasColumn, mysqlScript, selectVersion } from '../../../src/connections/mysql/migration-steps.ts'
 import { postgresRecord, postgresScript } from '../../../src/connections/postgres/migration-steps.ts'
@@ -143,7 +143,7 @@ function copyOf(release: Release, files: readonly string[]): string[] {
   return files.map((file) => join(folder, basename(file)))
 }
 
-const setUpTables = (database: DatabaseSyncInstance, tables: Tables, where: string): void => setUpFile(database, stepsSetUp(tables, where))
+const setUpTables = (database: DatabaseSync, tables: Tables, where: string): void => setUpFile(database, stepsSetUp(tables, where))
 
 /** Appends a migration step for the rest of the test, to simulate a later version of Headrace. */
 function addStep(tables: Tables): void {

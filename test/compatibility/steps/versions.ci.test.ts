@@ -1,6 +1,6 @@
 /** Checks that the recorded schema version matches the actual tables, and that Headrace does not modify tables of a newer version. */
 import { spawnSync } from 'node:child_process'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { createConnection } from 'mysql2/promise'
 import { describe, expect, it } from 'vitest'
 import { mysql } from '../../../src/entries/mysql.ts'

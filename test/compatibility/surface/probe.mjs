@@ -234,7 +234,7 @@ function addColumns(engine, rows) {
 }
 
 function addSqliteTables() {
-  const { DatabaseSync } = require('@photostructure/sqlite')
+  const { DatabaseSync } = require('node:sqlite')
   const file = new DatabaseSync('served/store.sqlite')
   const columns = `select t.name as "table", c.name from sqlite_schema t, pragma_table_info(t.name) c where t.type = 'table' order by c.cid`
   addColumns('SQLite', file.prepare(columns).all())

@@ -1,21 +1,16 @@
 /**
  * Wraps the real SQLite driver, to track which simulated process opens each file and to report every commit. Import
- * this module before any module that loads SQLite.
+ * this module before any module that imports `node:sqlite`, because the first import fixes that module's exports.
  */
-import { createRequire } from 'node:module'
-import path from 'node:path'
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync, StatementSync } from 'node:sqlite'
 import { type Process, currentProcess } from '../world.ts'
 
-type DriverArguments = [file: string | URL, options?: object]
-type Driver = new (...args: DriverArguments) => DatabaseSyncInstance
+type DriverArguments = ConstructorParameters<typeof DatabaseSync>
 
-const require = createRequire(import.meta.url)
-const folder = path.dirname(require.resolve('@photostructure/sqlite/package.json'))
-const binding = createRequire(`${folder}/package.json`)('node-gyp-build')(folder) as { DatabaseSync: Driver }
+const sqlite = process.getBuiltinModule('node:sqlite')
 
 /** The unwrapped SQLite class, for the simulation's own queries. */
-export const RealDatabase = binding.DatabaseSync
+export const RealDatabase = sqlite.DatabaseSync
 
 /** The points at which the simulation can observe a process that persists changes to a SQLite file. */
 export type WritePoint = 'before a commit' | 'after a commit' | 'after a checkpoint'
@@ -41,7 +36,7 @@ export class OpenFile extends RealDatabase {
     if (level !== undefined) this.isSynchronous = level === 'full'
   }
 
-  override prepare(...args: Parameters<DatabaseSyncInstance['prepare']>): StatementSyncInstance {
+  override prepare(...args: Parameters<DatabaseSync['prepare']>): StatementSync {
     const statement = super.prepare(...args)
     const [text] = args
     const { listener } = filesOf(this.#process)
@@ -90,4 +85,5 @@ export function closeAll(process: Process): void {
   for (const database of filesOf(process).databases.splice(0)) if (database.isOpen) database.close()
 }
 
-binding.DatabaseSync = OpenFile
+sqlite.DatabaseSync = OpenFile
+if ((await import('node:sqlite')).DatabaseSync !== OpenFile) throw new Error('node:sqlite was imported before the simulation wrapped it.')

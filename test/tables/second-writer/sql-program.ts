@@ -1,6 +1,6 @@
 /** The tables of the test, and a program that uses them with plain SQL. The program is careful enough to cause no anomaly itself. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { createConnection } from 'mysql2/promise'
 import pg from 'pg'
 import { afterTest } from '../../support/apps.ts'

@@ -75,5 +75,5 @@ function kindOf(error: Error): MappedError {
   if (table !== '') return { kind: 'TableDoesNotExist', table }
   const column = nameIn(message, /(?:^no such column:|has no column named) (.*)/)
   if (column !== '') return { kind: 'ColumnNotFound', column }
-  return { kind: 'sqlite', extendedCode: Number(fieldOf(error, 'sqliteExtendedCode') ?? 1), message }
+  return { kind: 'sqlite', extendedCode: Number(fieldOf(error, 'errcode') ?? 1), message }
 }

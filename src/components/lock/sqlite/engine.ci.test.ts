@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync } from 'node:f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { lockConformance } from '../../../../test/support/lock/lock-conformance.ts'
 import { sqliteLocks } from './engine.ts'

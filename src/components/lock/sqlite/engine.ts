@@ -11,7 +11,7 @@
  * power failure that loses leases also terminates their holders. Tokens still increase, because they are derived from
  * the wall clock in microseconds.
  */
-import type { StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSync } from 'node:sqlite'
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { LockAnswer, LockEnd, LockEngine, LockEvents, LockHolder, LockRequest, LockStatus } from '../contract.ts'
@@ -68,7 +68,7 @@ const statements = {
       and not exists (select 1 from headrace_lock_waiter w where w.key = l.key) limit ?2)`,
 } as const
 
-type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstance }
+type Statements = { readonly [K in keyof typeof statements]: StatementSync }
 
 /** A notification to send after the transaction has committed. */
 interface Push {

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterAll, describe, expect, it } from 'vitest'
 import { fenceConformance, withTokens } from '../../../../test/support/lock/fence-conformance.ts'
 import { sqliteFence, sqliteFenced, sqliteFenceSql } from './fence.ts'

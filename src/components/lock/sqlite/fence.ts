@@ -2,8 +2,7 @@
  * The fence for SQLite. It refuses a write with an outdated fencing token inside the write's own transaction, even if
  * the writer believes that it still holds the lock.
  *
- * The fence works with any synchronous client that has the usual API, such as `node:sqlite`, `@photostructure/sqlite`
- * or `better-sqlite3`.
+ * The fence works with any synchronous client that has the usual API, such as `node:sqlite` or `better-sqlite3`.
  */
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { isThenable } from '../../../std/async/thenable.ts'
@@ -19,7 +18,7 @@ export interface SqliteFenceDatabase {
     run(...values: (string | number)[]): { readonly changes: number | bigint }
     get(...values: (string | number)[]): unknown
   }
-  /** True while a transaction is open. Provided by `node:sqlite` and `@photostructure/sqlite`. */
+  /** True while a transaction is open. Provided by `node:sqlite`. */
   readonly isTransaction?: boolean | undefined
   /** True while a transaction is open. Provided by `better-sqlite3`. */
   readonly inTransaction?: boolean | undefined

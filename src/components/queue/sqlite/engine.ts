@@ -13,7 +13,7 @@
  * While a caller is waiting, the engine polls `pragma data_version` every `pollMs` to detect messages from other
  * processes. Messages from this process are detected immediately.
  */
-import type { StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSync } from 'node:sqlite'
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import {
@@ -82,7 +82,7 @@ class SqliteQueueEngine implements QueueEngine, LeaseHost {
   readonly #file: SqliteWriter
   readonly #groups: GroupCommit<WakeScope>
   readonly #pollMs: number
-  readonly #version: StatementSyncInstance
+  readonly #version: StatementSync
   /** Maps the callback of each waiting caller to the key of the partition or status that the caller watches. */
   readonly #watchers = new Map<() => void, string>()
   readonly #lifetime = new Lifetime(queueClosed)

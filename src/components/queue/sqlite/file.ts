@@ -1,5 +1,5 @@
 /** Opens a SQLite queue file, and creates or upgrades its tables in one transaction. */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import type { SetUp } from '../../../connections/sqlite/file.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { SqliteWriter } from '../../../connections/sqlite/writer.ts'
@@ -35,6 +35,6 @@ export function openQueueFile(file: string, lifetime: Lifetime, cacheKiB: number
 }
 
 /** A new file has no tables, and does not count as outdated. */
-const isOutdated = (database: DatabaseSyncInstance): boolean =>
+const isOutdated = (database: DatabaseSync): boolean =>
   database.prepare("select 1 from sqlite_master where name = 'topic'").get() !== undefined &&
   sqliteVersion(database, queueTables) < lastVersion(queueTables)

@@ -4,7 +4,7 @@
  * A statement that cannot use the primary key names its index explicitly. Otherwise the query planner would scan all
  * messages of the topic (see `statements.test.ts`).
  */
-import type { StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSync } from 'node:sqlite'
 import { hasHeaderSql, jobHeader } from '../reused-message-ids.ts'
 import { trackHeader } from '../partition.ts'
 import { isRedrivableSql } from '../legacy-duplicate-ids.ts'
@@ -109,4 +109,4 @@ export const queueStatements = {
   dropDead: 'delete from dead where topic = ?1 and name = ?2 and n = ?3',
 } as const
 
-export type QueueStatements = { readonly [K in keyof typeof queueStatements]: StatementSyncInstance }
+export type QueueStatements = { readonly [K in keyof typeof queueStatements]: StatementSync }

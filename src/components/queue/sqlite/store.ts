@@ -213,7 +213,7 @@ export class QueueStore {
   /** Delayed messages that are due are shown at the positions that they will be assigned. */
   peek(topic: TopicRow, group: string, partition: number, limit: number, now: number): QueueMessage[] {
     this.isPaused(topic, group)
-    const rows = this.#sql.peek.all(topic.n, partition, group, now, limit) as (MessageRow & { readonly next: number | null })[]
+    const rows = this.#sql.peek.all(topic.n, partition, group, now, limit) as unknown as (MessageRow & { readonly next: number | null })[]
     let ready = 0
     return rows.map((row) => messageOf(row.next === null ? row : { ...row, position: row.next + ready++ }))
   }
@@ -222,7 +222,7 @@ export class QueueStore {
     this.isPaused(topic, group)
     let first: (MessageRow & { readonly due: number })[] = []
     for (const partition of allPartitions(topic.partitions)) {
-      const rows = this.#sql.delayed.all(topic.n, partition, group, now, limit) as typeof first
+      const rows = this.#sql.delayed.all(topic.n, partition, group, now, limit) as unknown as typeof first
       first = [...first, ...rows].sort((a, b) => a.due - b.due || b.position - a.position).slice(0, limit)
     }
     return first.map((row) => ({ ...messageOf(row), availableAt: row.due }))
@@ -235,7 +235,7 @@ export class QueueStore {
   cancel(topic: TopicRow, ids: readonly string[]): number {
     const cancelled = new Set<string>()
     for (const id of new Set(ids)) {
-      for (const { partition, name, position, holder } of this.#sql.byId.all(topic.n, id) as (MessageRow & {
+      for (const { partition, name, position, holder } of this.#sql.byId.all(topic.n, id) as unknown as (MessageRow & {
         name: string
         holder: number | null
       })[]) {
@@ -276,7 +276,7 @@ export class QueueStore {
 
   deadLetters(topic: TopicRow, { group, after = '0', limit }: DeadLetterQuery): DeadMessage[] {
     this.isPaused(topic, group)
-    return (this.#sql.dead.all(topic.n, group, Number(after), limit) as DeadRow[]).map((row) => ({
+    return (this.#sql.dead.all(topic.n, group, Number(after), limit) as unknown as DeadRow[]).map((row) => ({
       letter: String(row.n),
       message: messageOf(row),
       reason: { code: row.code, message: row.reason, attempts: row.attempts },
@@ -288,7 +288,7 @@ export class QueueStore {
     this.isPaused(topic, group)
     const rows =
       names === undefined
-        ? (this.#sql.deadFirst.all(topic.n, group, limit) as DeadRow[])
+        ? (this.#sql.deadFirst.all(topic.n, group, limit) as unknown as DeadRow[])
         : names.flatMap((name) => (this.#sql.deadOne.get(topic.n, group, Number(name)) as DeadRow | undefined) ?? [])
     const inOrder = [...new Map(rows.map((row) => [row.n, row])).values()].sort((a, b) => a.partition - b.partition || a.origin - b.origin)
     const first = inOrder.slice(0, limit)
@@ -319,7 +319,7 @@ export class QueueStore {
   counts(topic: TopicRow, group: string, now: number): PartitionCounts[] {
     this.isPaused(topic, group)
     return allPartitions(topic.partitions).map((partition) => {
-      const place = this.#sql.counts.get(topic.n, partition, group, now) as CountsRow
+      const place = this.#sql.counts.get(topic.n, partition, group, now) as unknown as CountsRow
       const { next, gone, delayed, epoch, ready, dead, oldest } = place
       return {
         partition,

@@ -6,7 +6,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import fastify, { type FastifyInstance } from 'fastify'
 import { afterAll, afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { openToWrite } from '../../../connections/sqlite/file.ts'
@@ -40,7 +40,7 @@ type FaultPlan = (operation: string) => 'lost' | 'refused' | 'twice' | null
 class Wallet {
   origin = ''
   faultFor: FaultPlan = () => null
-  readonly #file: DatabaseSyncInstance
+  readonly #file: DatabaseSync
   readonly #server: FastifyInstance = fastify()
   #turn: Promise<unknown> = Promise.resolve()
 

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import * as fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Database, Row, SqlValue } from '../../contract.ts'
@@ -11,7 +11,7 @@ import { openDatabase } from '../../../connections/sqlite/file.ts'
 import { DatabaseMethods } from './database-methods.ts'
 
 let folder: string
-let file: DatabaseSyncInstance
+let file: DatabaseSync
 let db: Database
 
 beforeEach(() => {
@@ -292,8 +292,7 @@ describe('values', () => {
       fc.integer(),
       fc.maxSafeInteger(),
       fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
-      // The driver treats a number whose absolute value is below 2^-52 as 0.
-      fc.double({ noNaN: true }).filter((n) => !Number.isInteger(n) && Math.abs(n) >= 2 ** -52),
+      fc.double({ noNaN: true }).filter((n) => !Number.isInteger(n)),
       fc.uint8Array(),
       fc.constant(null),
     )

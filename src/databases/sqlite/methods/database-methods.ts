@@ -13,7 +13,7 @@
  * A column's affinity and collation determine which values are the same key. For that reason, this file always compares
  * a value with the column, and never with another value.
  */
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync, StatementSync } from 'node:sqlite'
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
 import { isDate } from '../../../std/date.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -32,7 +32,7 @@ import { type ListExpansionOptions, expandLists } from '../../sql/list-parameter
 import { notReturnedError, positionsColumn } from '../../sql/returning.ts'
 import { changedColumns, nonKeyColumns, IdentifierQuoter, refuseSystemTables, statementRefusedError } from '../../sql/validate-sql-input.ts'
 import { valueRefusedError } from '../../../std/errors/value-refused.ts'
-import { allRows, type BindValue, exactRows, isSafe, narrowInteger, semicolons } from './read-all-rows.ts'
+import { type BindValue, columnNamesOf, isSafe, readExactArrays, readRows } from './read-all-rows.ts'
 import { canGrow, asStatementFailure } from '../disk-full-errors.ts'
 import { isLargeInteger, findArithmeticOperands } from './large-numbers.ts'
 import { LegacyKeys } from './legacy-keys.ts'
@@ -41,9 +41,6 @@ import { isCheckFailure, type RowStatement, rowStatement, updateOfExistingRow } 
 import { predicatesOf, type TableKeyInfo, TableKeys } from '../catalog/table-keys.ts'
 import { WholeReal, withTimeValues } from '../catalog/time-defaults.ts'
 import { asciiLowerCase } from '../../../std/text/sql-names.ts'
-
-/** An alias that no ordinary column has. */
-const storedKeyColumn = 'headrace: key'
 
 export type PackedCall = MethodCall<PackedRows>
 
@@ -55,6 +52,8 @@ const parametersMax = 4_096
 
 const refusedStatement =
   /^(?:\s|--[^\n]*\n|\/\*[\s\S]*?\*\/|;)*(begin|commit|end|rollback|savepoint|release|attach|detach|pragma|vacuum|create|alter|drop|reindex|analyze)\b/i
+/** Matches a semicolon that ends a statement. Quoted text and comments match too, to skip the semicolons inside them. */
+const semicolons = /'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]|--[^\n]*|\/\*[\s\S]*?\*\/|;/g
 const onlyComments = /^(?:\s|;|--[^\n]*|\/\*[\s\S]*?\*\/)*$/
 
 const generatedColumnRefused = /cannot (?:INSERT into|UPDATE) generated column/
@@ -70,33 +69,27 @@ const listExpansion: ListExpansionOptions = { pads: true }
 export class DatabaseMethods {
   readonly #name: string
   readonly #names: IdentifierQuoter
-  readonly #database: DatabaseSyncInstance
-  readonly #statements = new Map<string, StatementSyncInstance>()
+  readonly #database: DatabaseSync
+  readonly #statements = new Map<string, StatementSync>()
   /** Which parameters of an app's statement are arithmetic operands. Cached once it has received an integer beyond 32 bits. */
-  readonly #operands = new WeakMap<StatementSyncInstance, readonly boolean[]>()
+  readonly #operands = new WeakMap<StatementSync, readonly boolean[]>()
   readonly #legacyKeys: LegacyKeys
   readonly #keys: TableKeys
   readonly #readOnly: boolean
   readonly #withTimes: (rows: PackedRows) => PackedRows
 
-  constructor(name: string, database: DatabaseSyncInstance, { readOnly = false } = {}) {
+  constructor(name: string, database: DatabaseSync, { readOnly = false } = {}) {
     this.#name = name
     this.#names = new IdentifierQuoter(name, { quote: '"', lengthMax: 128, hasSchemas: false })
     this.#database = database
     this.#readOnly = readOnly
-    const queryWith =
-      (read: typeof allRows) =>
-      (text: string, values: PackedRows['values']): Row[] =>
-        this.#withStatement(text, (statement) =>
-          read(
-            database,
-            statement,
-            values.map((value) => toParameter(value, 'a key')),
-          ),
-        )
-    this.#legacyKeys = new LegacyKeys(name, this.#names, queryWith(allRows))
-    this.#keys = new TableKeys(queryWith(allRows))
-    this.#withTimes = (rows) => withTimeValues(rows, queryWith(exactRows))
+    const query = (text: string, values: PackedRows['values']): Row[] => {
+      const parameters = values.map((value) => toParameter(value, 'a key'))
+      return this.#query(text, parameters)
+    }
+    this.#legacyKeys = new LegacyKeys(name, this.#names, query)
+    this.#keys = new TableKeys(query)
+    this.#withTimes = (rows) => withTimeValues(rows, query)
   }
 
   /** Returns the rows for a read, and the number of changed rows for a write. */
@@ -183,7 +176,7 @@ export class DatabaseMethods {
     )
   }
 
-  #operandsOf(statement: StatementSyncInstance, parts: readonly string[]): readonly boolean[] {
+  #operandsOf(statement: StatementSync, parts: readonly string[]): readonly boolean[] {
     const operands = this.#operands.get(statement) ?? findArithmeticOperands(parts)
     this.#operands.set(statement, operands)
     return operands
@@ -199,16 +192,11 @@ export class DatabaseMethods {
     const keys = this.#keysIn(table, column, keyValues)
     const { values } = keys
     const head = `select ${this.#selectList(options)} from ${this.#names.table(table)} where ${this.#names.column(column)}`
-    if (values.length === 1)
-      return this.#withStatement(`${head} = ?${limitOf(options)}`, (statement) =>
-        rowsOf(this.#database, statement, [toParameter(values[0], column)]),
-      )
+    if (values.length === 1) return this.#query(`${head} = ?${limitOf(options)}`, [toParameter(values[0], column)])
     const json = asJson(values, column)
     if (json === null) return this.#selectByKeys(table, keys, options)
     // The unary plus removes the affinity of the json_each values, so that the column's affinity applies to them.
-    return this.#withStatement(`${head} in (select +value from json_each(?))${limitOf(options)}`, (statement) =>
-      rowsOf(this.#database, statement, [json]),
-    )
+    return this.#query(`${head} in (select +value from json_each(?))${limitOf(options)}`, [json])
   }
 
   /**
@@ -217,8 +205,8 @@ export class DatabaseMethods {
    */
   #selectByKeys(table: string, keys: PackedRows, options: InternalSelectOptions): Row[] {
     const by = keys.columns.map((column) => this.#names.column(column))
-    const stored = `${by.map((column) => `quote(${column})`).join(" || ',' || ")} as "${storedKeyColumn}"`
-    const text = `select ${this.#selectList(options)}, ${stored} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
+    const storedKey = by.map((column) => `quote(${column})`).join(" || ',' || ")
+    const text = `select ${this.#selectList(options)}, ${storedKey} from ${this.#names.table(table)} where ${by.map((column) => `${column} = ?`).join(' and ')}${limitOf(options)}`
     return this.#withStatement(text, (statement) => {
       const seen = new Set<unknown>()
       const rows: Row[] = []
@@ -226,16 +214,13 @@ export class DatabaseMethods {
       const limit = options.limit ?? Number.POSITIVE_INFINITY
       for (let start = 0; start < keys.values.length && rows.length < limit; start += by.length) {
         const key = keys.values.slice(start, start + by.length)
-        const found = exactRows(
-          this.#database,
-          statement,
-          keys.columns.map((column, position) => toParameter(key[position], column)),
-        )
+        const parameters = keys.columns.map((column, position) => toParameter(key[position], column))
+        const found = readExactArrays(statement, parameters)
         const [first] = found
-        if (first === undefined || seen.has(first[storedKeyColumn])) continue
-        seen.add(first[storedKeyColumn])
-        columns ??= Object.keys(first).slice(0, -1)
-        for (const row of found) rows.push(plainRow(columns, row))
+        if (first === undefined || seen.has(first.at(-1))) continue
+        seen.add(first.at(-1))
+        columns ??= columnNamesOf(this.#database, statement).slice(0, -1)
+        for (const row of found) rows.push(rowOf(columns, row))
       }
       return rows
     })
@@ -257,7 +242,7 @@ export class DatabaseMethods {
         comparesRows: true,
         column: (name) => `t.${this.#names.column(name)}`,
         isNullable: (column) => {
-          notNull ??= this.#withStatement(notNullQuery, (statement) => allRows(this.#database, statement, [table, table]))
+          notNull ??= this.#query(notNullQuery, [table, table])
           return !notNull.some(({ name }) => name === column)
         },
         bound: (column, valuesIn) => bind(column, valuesIn(selection)[0]),
@@ -276,7 +261,7 @@ export class DatabaseMethods {
       const limit = Math.min(selection.limit, Number.MAX_SAFE_INTEGER)
       // The unary plus keeps SQLite from preparing the statement again for each limit.
       const rest = options.isCount === true ? '' : `${orderClauseOf(selection, dialect)} limit +${bind('limit', limit)}`
-      return this.#withStatement(`${head} where ${where}${rest}`, (statement) => rowsOf(this.#database, statement, parameters))
+      return this.#query(`${head} where ${where}${rest}`, parameters)
     })
     return lists.flat()
   }
@@ -291,12 +276,9 @@ export class DatabaseMethods {
   /** A date is bound as ISO text, which neither equals nor sorts like a time in SQLite's own format. */
   #requireIsoDefault(table: string, column: string): void {
     const sql = this.#keys.get(table).defaults.get(asciiLowerCase(column)) ?? ''
-    const isIso = (statement: StatementSyncInstance): boolean => allRows(this.#database, statement, []).length > 0
-    if (
-      !readsClock.test(sql.replace(/'[^']*'/g, '')) ||
-      this.#withStatement(`select 1 where (${sql}\n) like '____-__-__T__:__:__.___Z'`, isIso)
-    )
-      return
+    if (!readsClock.test(sql.replace(/'[^']*'/g, ''))) return
+    const isIso = this.#query(`select 1 where (${sql}\n) like '____-__-__T__:__:__.___Z'`, []).length > 0
+    if (isIso) return
     throw new HeadraceError(
       'statement-refused',
       `A Date cannot be compared with '${column}' of '${table}', whose default stores times in another format. Pass a value in that format, such as '2026-01-31 12:00:00' for current_timestamp.`,
@@ -349,7 +331,7 @@ export class DatabaseMethods {
     if (returning !== undefined) return this.#insertReturning(table, head, rows, tail, returning, 'update', update)
     if (update === null) return this.#insertInChunks(head, rows, tail)
     const upsert = insertOfOneRow(head, rows.columns, tail)
-    const countChanges = (statement: StatementSyncInstance, parameters: BindValue[]): number | null =>
+    const countChanges = (statement: StatementSync, parameters: BindValue[]): number | null =>
       Number(statement.run(...parameters).changes) || null
     const upsertEach = (from: number, to: number): number => {
       let count = 0
@@ -369,7 +351,7 @@ export class DatabaseMethods {
     update: RowStatement | null,
     rows: PackedRows,
     start: number,
-    run: (statement: StatementSyncInstance, parameters: BindValue[]) => T | null,
+    run: (statement: StatementSync, parameters: BindValue[]) => T | null,
   ): T | null {
     try {
       return this.#runRow(insert, rows, start, run)
@@ -390,7 +372,7 @@ export class DatabaseMethods {
     { text, positions }: RowStatement,
     { columns, values }: PackedRows,
     start: number,
-    run: (statement: StatementSyncInstance, parameters: BindValue[]) => T,
+    run: (statement: StatementSync, parameters: BindValue[]) => T,
   ): T {
     const parameters = positions.map((position) => toParameter(values[start + position], columns[position] as string))
     return this.#withStatement(text, (statement) => run(statement, parameters))
@@ -490,7 +472,11 @@ export class DatabaseMethods {
     return this.#runForEachRow(`delete from ${this.#names.table(table)} where ${where}`, keys.columns, keys)
   }
 
-  #withStatement<T>(text: string, use: (statement: StatementSyncInstance) => T): T {
+  #query(text: string, parameters: readonly BindValue[]): Row[] {
+    return this.#withStatement(text, (statement) => readRows(this.#database, statement, parameters))
+  }
+
+  #withStatement<T>(text: string, use: (statement: StatementSync) => T): T {
     try {
       return use(this.#prepared(text))
     } catch (error) {
@@ -507,7 +493,7 @@ export class DatabaseMethods {
     }
   }
 
-  #prepared(text: string): StatementSyncInstance {
+  #prepared(text: string): StatementSync {
     const cached = this.#statements.get(text)
     if (cached !== undefined) {
       this.#statements.delete(text)
@@ -554,7 +540,7 @@ function isOneStatement(text: string): boolean {
   return true
 }
 
-/** Throws for a value that the driver would silently change: it cuts a string at a zero character, and binds NaN as null. */
+/** Throws for a value that SQLite would silently change: its functions end a string at a zero character, and NaN becomes null. */
 function toParameter(value: SqlValue | undefined, column: string): BindValue {
   switch (typeof value) {
     case 'string':
@@ -594,27 +580,5 @@ function asJson(values: PackedRows['values'], column: string): string | null {
   return JSON.stringify(plain)
 }
 
-/** Uses the driver's `get`, because its errors have a result code and the errors of `all` do not. */
-function singleRow(statement: StatementSyncInstance, parameters: readonly BindValue[]): SqlValue[] | null {
-  statement.setReadBigInts(true)
-  try {
-    const row = statement.get(...parameters) as Row | undefined
-    return row === undefined ? null : Object.values(row).map(narrowInteger)
-  } finally {
-    statement.setReadBigInts(false)
-  }
-}
-
-function rowsOf(database: DatabaseSyncInstance, statement: StatementSyncInstance, parameters: readonly BindValue[]): Row[] {
-  const rows = exactRows(database, statement, parameters)
-  const columns = Object.keys(rows[0] ?? {})
-  return rows.map((row) => plainRow(columns, row))
-}
-
-/** The driver's rows have no prototype. */
-function plainRow(columns: readonly string[], source: Row): Row {
-  if (columns.includes('__proto__')) return Object.fromEntries(columns.map((column) => [column, source[column] as SqlValue]))
-  const row: Record<string, SqlValue> = {}
-  for (const column of columns) row[column] = source[column] as SqlValue
-  return row
-}
+const singleRow = (statement: StatementSync, parameters: readonly BindValue[]): SqlValue[] | null =>
+  readExactArrays(statement, parameters)[0] ?? null

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { captureWarnings } from '../../../../test/support/warnings.ts'
 import { writeHandle } from '../database-handles.ts'
@@ -70,7 +70,7 @@ describe("a key that an earlier release stored with a '.0' suffix", () => {
     await db.upsertMany('seat', ['chat', 'member'], [{ chat: 1, member: phone, n: 1 }])
     const reads = prepare.mock.calls.map(([text]) => text).filter((text) => text.includes('from "seat"'))
     const plans = reads.flatMap((text) => file.prepare(`explain query plan ${text}`).all()).map(({ detail }) => detail)
-    expect(plans.filter((detail) => detail.includes('seat'))).toEqual([expect.stringMatching(/^SEARCH .*chat=\? AND member=\?/)])
+    expect(plans.filter((detail) => String(detail).includes('seat'))).toEqual([expect.stringMatching(/^SEARCH .*chat=\? AND member=\?/)])
     expect(await db.sql`select n from seat`).toEqual([{ n: 1 }])
     expect(warnings).toEqual([expect.stringContaining('seat.member')])
   })

@@ -2,14 +2,14 @@
  * Stores the commit or abort decisions of global transactions in a SQLite file. The file is either an app's home or a
  * file that a coordinator uses.
  */
-import type { StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSync } from 'node:sqlite'
 import type { Row } from '../../contract.ts'
 import type { Decision } from '../../participant-contract.ts'
 import { decisionOf } from '../../sql/system-tables.ts'
 
 /** The prepared statements of one connection. Each SQL text is prepared only once. */
 export interface Statements {
-  statement(text: string): StatementSyncInstance
+  statement(text: string): StatementSync
 }
 
 export class DecisionTable {

@@ -5,7 +5,7 @@
  * This module also prevents a coordinator and an app from sharing a file. In an app's file, home decides what commits.
  * Writes that bypass home would invalidate home's redo, and replaying the redo could erase a coordinator's decision.
  */
-import type { DatabaseSyncInstance, StatementSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync, StatementSync } from 'node:sqlite'
 import type { Row } from '../../contract.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../../participant-contract.ts'
@@ -14,14 +14,14 @@ import { DecisionTable, type Statements } from './decision-table.ts'
 
 /** The cache needs no size limit, because there are only a few texts. */
 class StatementCache implements Statements {
-  readonly #database: DatabaseSyncInstance
-  readonly #statements = new Map<string, StatementSyncInstance>()
+  readonly #database: DatabaseSync
+  readonly #statements = new Map<string, StatementSync>()
 
-  constructor(database: DatabaseSyncInstance) {
+  constructor(database: DatabaseSync) {
     this.#database = database
   }
 
-  statement(text: string): StatementSyncInstance {
+  statement(text: string): StatementSync {
     const cached = this.#statements.get(text)
     if (cached !== undefined) return cached
     const statement = this.#database.prepare(text)
@@ -37,7 +37,7 @@ export class SystemTableStatements {
   readonly #decisions: DecisionTable
 
   /** `name` is the participant whose branch markers this object reads and writes. */
-  constructor(name: string, database: DatabaseSyncInstance) {
+  constructor(name: string, database: DatabaseSync) {
     this.#name = name
     this.#statements = new StatementCache(database)
     this.#decisions = new DecisionTable(this.#statements)
@@ -101,11 +101,11 @@ export class SystemTableStatements {
   }
 }
 
-const hasTable = (database: DatabaseSyncInstance, table: string): boolean =>
+const hasTable = (database: DatabaseSync, table: string): boolean =>
   database.prepare("select 1 from sqlite_master where type = 'table' and name = ?").get(table) !== undefined
 
 /** Throws 'database-claimed' if the file belongs to an app. */
-export function refuseAppFile(name: string, path: string, database: DatabaseSyncInstance): void {
+export function refuseAppFile(name: string, path: string, database: DatabaseSync): void {
   // An app that uses the journal of version 0.1.0 records in headrace_partition that a SQLite file belongs to it.
   const hasJournal = hasTable(database, 'headrace_partition') && database.prepare('select 1 from headrace_partition').get() !== undefined
   if (!hasJournal && !hasTable(database, 'headrace_home')) return
@@ -117,7 +117,7 @@ export function refuseAppFile(name: string, path: string, database: DatabaseSync
 }
 
 /** Throws 'database-claimed' if a coordinator uses the file for its transactions. */
-export function refuseCoordinatorFile(name: string, path: string, database: DatabaseSyncInstance): void {
+export function refuseCoordinatorFile(name: string, path: string, database: DatabaseSync): void {
   if (!hasTable(database, 'headrace_branch')) return
   throw new HeadraceError(
     'database-claimed',

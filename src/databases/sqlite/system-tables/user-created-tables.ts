@@ -2,7 +2,7 @@
  * Upgrades the Headrace tables that users create in their own SQLite file with Headrace's scripts. On SQLite, those
  * scripts create only version 1 (see `connections/sqlite/migration-steps.ts`), so the later migration steps run here.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { setUpFile } from '../../../connections/sqlite/file.ts'
 import { hasTables, sqliteVersion, stepsSetUp } from '../../../connections/sqlite/migration-steps.ts'
 import { lastVersion } from '../../../connections/migration-steps.ts'
@@ -13,7 +13,7 @@ import { barrierTables, sagaTables } from '../../../connections/user-tables/saga
 const userCreatedTables = [inboxTables, outboxTables, sagaTables, barrierTables, fenceTables].map(({ sqlite }) => sqlite)
 
 /** Call this after the user's schema has been applied. Throws 'tables-outdated' for a newer version, or SQLite's error. */
-export function upgradeUserCreatedTables(name: string, database: DatabaseSyncInstance): void {
+export function upgradeUserCreatedTables(name: string, database: DatabaseSync): void {
   for (const tables of userCreatedTables)
     if (hasTables(database, tables) && sqliteVersion(database, tables) !== lastVersion(tables))
       setUpFile(database, stepsSetUp(tables, `SQLite '${name}'`))

@@ -1,7 +1,7 @@
 /** Tests that a backup of a running app is consistent: all of its files show the state at the same moment. */
-import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { appendFileSync, copyFileSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { repeatCount } from '../../../../test/support/tiers.ts'
 import { useSteppedClock } from '../../../../test/support/stepped-clock.ts'
@@ -244,9 +244,6 @@ describe('a restore', () => {
     await put(home, ['right'], 1)
     expect(rowsIn(elsewhere, 'right')).toEqual(['id-1'])
     await home.close()
-    // Replace the file with a copy that nothing has open, as after a process exit. The SQLite driver keeps a file open for as
-    // long as any of its prepared statements exist.
-    renameSync(join(copyAsIfKilled(elsewhere), 'right.sqlite'), join(elsewhere, 'right.sqlite'))
     await restoreApp(filesOfCopy(copy, dataDir))
     expect(rowsIn(elsewhere, 'right')).toEqual([])
   })

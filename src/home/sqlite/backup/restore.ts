@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto'
 import { existsSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { openToWrite } from '../../../connections/sqlite/file.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -127,7 +127,7 @@ export async function restoreApp(
 /** Throws 'data-in-use' if another program has the file open, such as an app whose home is in a different folder. */
 function refuseOpen(path: string): void {
   if (!existsSync(path)) return
-  let database: DatabaseSyncInstance | null = null
+  let database: DatabaseSync | null = null
   try {
     database = openToWrite(path)
     database.exec('pragma busy_timeout = 0; pragma locking_mode = exclusive; begin exclusive; rollback')

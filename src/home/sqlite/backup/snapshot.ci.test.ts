@@ -6,7 +6,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { rmSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import * as fc from 'fast-check'
 import { expect, onTestFinished, test } from 'vitest'
 import { repeatCount } from '../../../../test/support/tiers.ts'
@@ -18,7 +18,7 @@ import { Snapshot } from './snapshot.ts'
 const schema = `pragma synchronous = off; pragma wal_autocheckpoint = 0; pragma busy_timeout = 0;
   create table item (n integer primary key, round integer, body blob); insert into item values (0, 0, null)`
 
-const stateOf = (database: DatabaseSyncInstance): unknown =>
+const stateOf = (database: DatabaseSync): unknown =>
   database.prepare('select n, round, length(body), hex(substr(body, -8)) from item').all()
 
 async function stateOfCopy(pieces: Iterable<Chunk>, path: string): Promise<unknown> {
@@ -81,7 +81,7 @@ test('keeps the state at its creation while the file grows and shrinks, and the 
 
 test('matches its read transaction while another process commits continuously', async () => {
   const path = join(newFolder(), 'file.sqlite')
-  const program = `const database = new (require('@photostructure/sqlite').DatabaseSync)(process.argv[1])
+  const program = `const database = new (require('node:sqlite').DatabaseSync)(process.argv[1])
     database.exec(\`pragma journal_mode = wal; ${schema}; pragma wal_autocheckpoint = 100; pragma busy_timeout = 10000\`)
     console.log('ready')
     const change = database.prepare('update item set round = round + 1, body = randomblob(20000)')

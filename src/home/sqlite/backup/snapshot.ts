@@ -12,7 +12,7 @@
  * Format: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
  */
 import { openSync, realpathSync } from 'node:fs'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { openToRead, openToWrite } from '../../../connections/sqlite/file.ts'
 import type { WalPages } from '../../../connections/sqlite/writer.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -30,7 +30,7 @@ const checkpointsMax = 3
 
 export class Snapshot {
   /** The connection whose read transaction holds the snapshot. */
-  readonly reader: DatabaseSyncInstance
+  readonly reader: DatabaseSync
   readonly #path: string
   readonly #opened: DirectIoFile[] = []
   readonly #file: DirectIoFile
@@ -101,8 +101,6 @@ export class Snapshot {
   }
 
   close(): void {
-    // The driver holds a closed connection open as long as any of its statements exists, so end the transaction explicitly.
-    if (this.reader.isOpen && this.reader.isTransaction) this.reader.exec('rollback')
     if (this.reader.isOpen) this.reader.close()
     for (const file of this.#opened.splice(0)) file.close()
   }
@@ -119,7 +117,7 @@ export class Snapshot {
  * length of the WAL only outside a transaction, so a second connection queries the length. If a commit happens between
  * the two steps, both are retried.
  */
-function begin(reader: DatabaseSyncInstance, path: string): number {
+function begin(reader: DatabaseSync, path: string): number {
   const observer = openToRead(path)
   try {
     observer.exec(`pragma busy_timeout = ${busyMs}`)
@@ -127,7 +125,7 @@ function begin(reader: DatabaseSyncInstance, path: string): number {
       const before = pragma(observer, 'data_version')
       // A transaction's snapshot is fixed by its first read, so read something immediately.
       reader.exec('begin; pragma schema_version')
-      const { log, checkpointed } = observer.prepare('pragma wal_checkpoint(noop)').get() as WalPages
+      const { log, checkpointed } = observer.prepare('pragma wal_checkpoint(noop)').get() as unknown as WalPages
       const isKnown = log >= 0 || pragma(reader, 'journal_mode') !== 'wal'
       // Copy no frames from a fully checkpointed WAL, because SQLite may restart that WAL at any time. Otherwise copy all frames,
       // because a partial checkpoint may have skipped any of them.
@@ -140,6 +138,6 @@ function begin(reader: DatabaseSyncInstance, path: string): number {
   throw new HeadraceError('sql-busy', `${path} is being written continuously, so the backup could not begin. Try again.`)
 }
 
-function pragma(database: DatabaseSyncInstance, name: string): unknown {
+function pragma(database: DatabaseSync, name: string): unknown {
   return (database.prepare(`pragma ${name}`).get() as Record<string, unknown>)[name]
 }

@@ -9,7 +9,7 @@
 import { once } from 'node:events'
 import { statSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { isChecksumValid } from '../records/checksum.ts'
@@ -58,7 +58,7 @@ export async function verifyCopies(copies: readonly FileOptions[], throttle: Thr
 }
 
 /** Verifies every row's checksum, and returns the number of rows. Reports progress as if these rows were the whole file. */
-async function checkOutcomes(home: FileOptions, reader: DatabaseSyncInstance, throttle: Throttle, onProgress: OnProgress): Promise<number> {
+async function checkOutcomes(home: FileOptions, reader: DatabaseSync, throttle: Throttle, onProgress: OnProgress): Promise<number> {
   const page = reader.prepare(oldestPage).get() as { last: number; ids: Uint8Array } | undefined
   const { first, last } = reader.prepare(selectRowRange).get(page === undefined ? null : firstRowOf(page)) as {
     first: number | null

@@ -74,7 +74,7 @@ export class Commands {
       .statement(
         'delete from headrace_command where position in (select value from json_each(?)) returning position, key, parked, entry, crc',
       )
-      .all(JSON.stringify(positions)) as CommandRow[]
+      .all(JSON.stringify(positions)) as unknown as CommandRow[]
     const removed = rows.map((row) => ({ entry: this.#entryOf(row), parked: row.parked }))
     this.#file.afterCommit(() => {
       for (const { entry, parked } of removed) {

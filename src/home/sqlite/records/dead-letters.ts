@@ -37,7 +37,7 @@ export class DeadLetters {
   list(after: number, limit: number, bytesMax?: number): DeadLetter[] {
     const rows = this.#file
       .statement('select position, letter, crc from headrace_dead_letter where position > ? order by position limit ?')
-      .all(after, bytesMax === undefined ? limit : this.#countWithin(after, limit, bytesMax)) as DeadLetterRow[]
+      .all(after, bytesMax === undefined ? limit : this.#countWithin(after, limit, bytesMax)) as unknown as DeadLetterRow[]
     return rows.map((row) => this.#deadLetterOf(row))
   }
 
@@ -52,7 +52,7 @@ export class DeadLetters {
 
   find(position: number): DeadLetter | null {
     const row = this.#file.statement('select position, letter, crc from headrace_dead_letter where position = ?').get(position)
-    return row === undefined ? null : this.#deadLetterOf(row as DeadLetterRow)
+    return row === undefined ? null : this.#deadLetterOf(row as unknown as DeadLetterRow)
   }
 
   has(position: number): boolean {

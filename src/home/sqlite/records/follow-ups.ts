@@ -77,7 +77,7 @@ export class FollowUps {
     const accepted = this.#file.statement('select number, name from headrace_follow_up where lane = ? and due is null')
     const location = this.#state('location')
     return {
-      groups: groups as FollowUpSummary['groups'],
+      groups: groups as unknown as FollowUpSummary['groups'],
       accepted: [...new Set(groups.map(({ lane }) => lane as string))]
         .flatMap((lane) => accepted.all(lane) as { number: number; name: string | null }[])
         .map(({ number, name }) => ({ number, name: name ?? undefined })),

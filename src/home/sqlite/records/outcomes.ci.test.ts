@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { crc32 } from 'node:zlib'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { expect, onTestFinished, test } from 'vitest'
 import { hash53 } from '../../../std/hash.ts'
 import { commitOf, deadLetterOf, entryOf, fill, outcomeOf, collidingIds } from '../../../../test/support/home/harness.ts'

@@ -56,7 +56,9 @@ export class Outcomes {
     this.#fingerprintOf = createFingerprinter(identity)
     this.pages = new IdPages(file, isIndexed)
     const { last } = this.pages
-    const rest = file.statement('select n, outcomes, crc from headrace_outcome where n > ? order by n').all(last ?? 0) as OutcomeRow[]
+    const rest = file
+      .statement('select n, outcomes, crc from headrace_outcome where n > ? order by n')
+      .all(last ?? 0) as unknown as OutcomeRow[]
     this.#next = last === null ? (rest[0]?.n ?? 1) : last + 1
     for (const row of rest) {
       if (row.n !== this.#next) throw corruptFileError(file, `row ${this.#next} of its outcomes is missing`)
@@ -151,7 +153,7 @@ export class Outcomes {
   #failedIn(first: number, last: number): StoredOutcome[] {
     const rows = this.#file
       .statement(`select n, outcomes, crc from headrace_outcome where n between ? and ? and instr(outcomes, '"failed"') order by n`)
-      .all(first, last) as OutcomeRow[]
+      .all(first, last) as unknown as OutcomeRow[]
     return rows.flatMap((row) =>
       valuesOf(this.#file, row).flatMap((values) => (isFull(values) && values[1] === 'failed' ? outcomeOf(values) : [])),
     )

@@ -9,7 +9,7 @@
  * No trigger fires when `replace` removes such a row. So a batch may remove a row in that way, and replaying the redo
  * removes the conflicting row again.
  */
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { AppFile } from '../app-file.ts'
 import { literal, type Prepare, quoted, RowStash, storedTable } from './replay-table-metadata.ts'
@@ -99,7 +99,7 @@ export class NullKeyGuard {
 }
 
 /** Returns the tables whose primary key can contain null, each with its nullable key columns. */
-function tablesIn(database: DatabaseSyncInstance): Map<string, readonly string[]> {
+function tablesIn(database: DatabaseSync): Map<string, readonly string[]> {
   const found = database.prepare(keysWithNull).all() as { name: string; columns: string }[]
   return new Map(found.map(({ name, columns }) => [name, JSON.parse(columns) as string[]]))
 }

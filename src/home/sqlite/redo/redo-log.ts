@@ -38,7 +38,7 @@ export class RedoLog {
   after(name: string, batch: number): Redo[] {
     const rows = this.#file
       .statement('select batch, name, changes, crc from headrace_redo where name = ? and batch > ? order by n')
-      .all(name, batch) as (Redo & { crc: number })[]
+      .all(name, batch) as unknown as (Redo & { crc: number })[]
     for (const row of rows)
       if (crcOf(row) !== row.crc) throw corruptFileError(this.#file, `the redo of batch ${row.batch} for '${name}' has a wrong checksum`)
     return rows

@@ -2,10 +2,10 @@
  * Describes a SQLite table for the replay of redo, and provides a way to remove rows temporarily and reinsert them with
  * the same rowids.
  */
-import type { StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSync } from 'node:sqlite'
 
 /** Returns the prepared statement for an SQL text, from the file's statement cache. */
-export type Prepare = (text: string) => StatementSyncInstance
+export type Prepare = (text: string) => StatementSync
 
 /** SQLite's three names for the rowid. If a column has one of these names, that name refers to the column instead. */
 export const rowidNames = ['_rowid_', 'rowid', 'oid']
@@ -68,7 +68,7 @@ export class RowStash {
   }
 
   /** Returns a statement that stashes rows. `from` is the SQL that follows FROM, and must call the source table `t`. */
-  copy(from: string, { rowid, values }: { readonly rowid?: string; readonly values?: readonly string[] } = {}): StatementSyncInstance {
+  copy(from: string, { rowid, values }: { readonly rowid?: string; readonly values?: readonly string[] } = {}): StatementSync {
     const table = this.#table
     const row = rowid ?? (table.rowid === null ? 'null' : `t.${table.rowid}`)
     return this.#prepare(`insert into ${this.#name} select ${row}, ${values ?? table.columns.map((column) => `t.${column}`)} from ${from}`)

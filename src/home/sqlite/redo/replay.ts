@@ -23,7 +23,7 @@ export function replay(prepare: Prepare, tables: readonly TableChanges[]): boole
   return fits
 }
 
-/** The SQL must depend only on the table, because the driver frees no statement before the next turn of the event loop. */
+/** The SQL must depend only on the table, because `prepare` caches every statement. */
 function replayTable(prepare: Prepare, { table: name, isKey, changes }: TableChanges): boolean {
   const table = storedTable(prepare, name)
   if (table.columns.length < isKey.length) return false
@@ -80,14 +80,14 @@ function unlessViolated(action: () => boolean): boolean {
 }
 
 /**
- * The driver truncates a string at a NUL character. So each value is bound as two parameters: its content, and a "form"
- * that says how to decode the content.
+ * A value may be missing, and text that is not valid UTF-8 cannot be bound as a string. So each value is bound as two
+ * parameters: its content, and a "form" that says how to decode the content.
  */
-const form = { plain: 2_001, missing: 2_002, json: 2_003, bytes: 2_004 }
+const form = { plain: 2_001, missing: 2_002, bytes: 2_003 }
 
 function valueSql(index: number, ifMissing: string): string {
   const [content, formOf] = [`?${2 * index + 1}`, `?${2 * index + 2}`]
-  return `case ${formOf} when ${form.plain} then ${content} when ${form.missing} then ${ifMissing} when ${form.json} then ${content} ->> '$'
+  return `case ${formOf} when ${form.plain} then ${content} when ${form.missing} then ${ifMissing}
     when ${form.bytes} then cast(${content} as text) end`
 }
 
@@ -101,6 +101,5 @@ function contentAndForm(value: Value | undefined): [Parameter, number] {
   if (value === undefined) return [null, form.missing]
   if (value === null || typeof value !== 'object' || !('text' in value)) return [value, form.plain]
   const { text } = value
-  if (!isUtf8(text)) return [text, form.bytes]
-  return text.includes(0) ? [JSON.stringify(text.toString()), form.json] : [text.toString(), form.plain]
+  return isUtf8(text) ? [text.toString(), form.plain] : [text, form.bytes]
 }

@@ -1,6 +1,6 @@
 /** Tests that redo reproduces a SQLite file other than home: its rows, their rowids, `sqlite_sequence` and its virtual tables. */
 import { join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { openToWrite } from '../../../connections/sqlite/file.ts'
 import * as fc from 'fast-check'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
@@ -42,7 +42,7 @@ async function openSide(folder: string, schema: string): Promise<SecondaryFile> 
 }
 
 /** Returns the number of rows that each statement changed, or the message of its error. */
-function run(database: DatabaseSyncInstance, { statements, isRejected }: Command): unknown[] {
+function run(database: DatabaseSync, { statements, isRejected }: Command): unknown[] {
   const results: unknown[] = []
   database.exec('savepoint command')
   try {
@@ -60,12 +60,12 @@ function run(database: DatabaseSyncInstance, { statements, isRejected }: Command
  * Returns every stored value with its type, and every rowid. The rowids of shadow tables are left out, because SQLite
  * does not depend on them.
  */
-function dump(database: DatabaseSyncInstance): Record<string, unknown[]> {
+function dump(database: DatabaseSync): Record<string, unknown[]> {
   const all = (sql: string, ...values: string[]) => database.prepare(sql).all(...values)
   const tables = all(`select name, type, wr from pragma_table_list where schema = 'main' and type in ('table', 'shadow')
     and name not in ('sqlite_schema', 'headrace_home')`)
   const contents = tables.map(({ name, type, wr }) => {
-    const columns = all('select name from pragma_table_xinfo(?)', name).map((column) => `"${column.name}"`)
+    const columns = all('select name from pragma_table_xinfo(?)', String(name)).map((column) => `"${column.name}"`)
     const values = [...(type === 'table' && wr === 0 ? ['oid'] : []), ...columns]
     const expressions = values.map((value) => `quote(${value}) || iif(typeof(${value}) = 'text', hex(${value}), '')`)
     return [name, all(`select ${expressions.join(" || ' ' || ")} as row from "${name}" order by 1`).map(({ row }) => row)]
@@ -194,7 +194,7 @@ describe('compatibility with earlier releases', () => {
   const schema = `create table guest (id text primary key not null, seat integer unique); insert into guest values ('ann', 1), ('bob', 2);
     create table ticket (id integer primary key autoincrement)`
   const insert = "insert into guest values ('cat', 7); insert into ticket default values;"
-  const rows = (database: DatabaseSyncInstance): unknown[] =>
+  const rows = (database: DatabaseSync): unknown[] =>
     database
       .prepare('select id || seat as row from guest union all select name || seq from sqlite_sequence order by 1')
       .all()

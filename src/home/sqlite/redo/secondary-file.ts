@@ -7,7 +7,7 @@
  * or the AUTOINCREMENT counters, so these are added. Tables (replayability-checks.ts) and rows (null-key-guard.ts) whose changes
  * cannot be recorded are refused.
  */
-import type { Session } from '@photostructure/sqlite'
+import type { Session } from 'node:sqlite'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { insertsIn, readChangeset, withInserts } from './changeset.ts'

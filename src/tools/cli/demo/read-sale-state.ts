@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { postgresSettings } from '../../../connections/postgres/url.ts'
 import { loadDriver } from '../../../connections/mysql/driver.ts'
 import { mysqlTarget } from '../../../connections/mysql/url.ts'

@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync, type DatabaseSyncInstance } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { querySqliteFile, readSale } from './read-sale-state.ts'
 import { orderId, orderInput, planSale, type SalePlan } from './sale-data-generator.ts'
@@ -62,7 +62,7 @@ beforeEach(() => {
 
 afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
-function open(name: string): DatabaseSyncInstance {
+function open(name: string): DatabaseSync {
   return new DatabaseSync(join(folder, `${name}.sqlite`))
 }
 

@@ -1,5 +1,5 @@
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { expect, test } from 'vitest'
 import { createNotesApp, startForTest } from '../../../../test/support/apps.ts'
 import { outcomeCosts } from '../../../operate/models/outcome-storage-costs.ts'

@@ -97,13 +97,11 @@ async function examineMachine(dataDir: string): Promise<Finding[]> {
   const folder = checkFolder(dataDir)
   const writable = folder.level === 'ok'
   const sync = checkSync(writable ? measureSync(nearestExistingFolder(dataDir)) : null)
-  const sqlite = await checkSqlite()
   const limits = resolveNumbers({ connectionsMax: serverTable.connectionsMax, watchersMax: edgeTable.watchersMax }, {}, process.env)
   const connections = [checkOpenFiles(readOpenFilesLimit(), limits), checkBacklog(readBacklogLimit(), limits)]
-  const machine = [checkNode(), sqlite, checkMemory(), ...connections, checkClock(before, readClock(), contents.newest)]
+  const machine = [checkNode(), checkSqlite(), checkMemory(), ...connections, checkClock(before, readClock(), contents.newest)]
   const disk = [folder, checkPrivacy(dataDir, contents), checkSpace(dataDir), checkFileSystem(dataDir), sync]
-  if (sqlite.level === 'error') return [...machine, ...disk]
-  const owner = await checkOwner(dataDir)
+  const owner = checkOwner(dataDir)
   const { checkCapacity } = await import('./capacity.ts')
   return [...machine, ...disk, await checkCapacity(dataDir), owner, ...(await checkDatabases(dataDir, contents, owner.level !== 'ok'))]
 }

@@ -4,6 +4,7 @@
  */
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { basename, join, resolve } from 'node:path'
+import { DatabaseSync } from 'node:sqlite'
 import { partitionFoldersIn, refuseUnfinishedRestore } from '../../../home/sqlite/partition-layout.ts'
 import { formatBytes, formatCount, pluralize } from '../../../std/text/format.ts'
 import { restrictAccessAdvice } from '../../../std/os/permission-warnings.ts'
@@ -39,9 +40,8 @@ export function checkPrivacy(dataDir: string, { files }: DataDirContents): Findi
 }
 
 /** A running node holds a lock on a file next to home, and the kernel releases the lock when the process exits. */
-export async function checkOwner(dataDir: string): Promise<Finding> {
+export function checkOwner(dataDir: string): Finding {
   const locks = existsSync(dataDir) ? namesIn(dataDir).filter((name) => /(?:\.sqlite|^owner)\.lock$/.test(name)) : []
-  const { DatabaseSync } = await import('@photostructure/sqlite')
   for (const lock of locks) {
     const database = new DatabaseSync(join(dataDir, lock), { readOnly: true })
     try {

@@ -12,7 +12,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { commitOf, entryOf, outcomeOf } from '../../../../test/support/home/harness.ts'
 import { lockHome } from '../../../home/sqlite/lock.ts'
@@ -31,13 +31,14 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }))
 
 describe("the doctor's checks of the machine", () => {
   it('refuse a Node.js version that is too old, and accept newer versions', () => {
+    expect(checkNode('26.9.0').level).toBe('error')
     expect(checkNode('25.9.0').level).toBe('error')
     expect(checkNode('18.20.0').level).toBe('error')
-    expect(['26.0.0', '26.15.1', '28.1.2'].map((version) => checkNode(version).level)).toEqual(['ok', 'ok', 'ok'])
+    expect(['26.10.0', '26.15.1', '28.1.2'].map((version) => checkNode(version).level)).toEqual(['ok', 'ok', 'ok'])
   })
 
-  it('find that SQLite supports threads and sessions', async () => {
-    expect(await checkSqlite()).toMatchObject({ level: 'ok' })
+  it('report the version of SQLite', () => {
+    expect(checkSqlite()).toMatchObject({ level: 'ok', found: expect.stringMatching(/^SQLite 3\.\d+\.\d+$/) as string })
   })
 
   it('report a limit on open files that is too low', () => {
@@ -187,11 +188,11 @@ describe("the doctor's checks of a data directory", () => {
 
   it('detect that a node owns the directory, and skip the examination of its databases', async () => {
     await makeHome()
-    expect(await checkOwner(folder)).toMatchObject({ level: 'ok' })
+    expect(checkOwner(folder)).toMatchObject({ level: 'ok' })
     const release = lockHome(join(folder, 'shop.sqlite'))
-    expect(await checkOwner(folder)).toMatchObject({ level: 'info', found: expect.stringContaining('shop.sqlite.lock') as string })
+    expect(checkOwner(folder)).toMatchObject({ level: 'info', found: expect.stringContaining('shop.sqlite.lock') as string })
     release()
-    expect(await checkOwner(folder)).toMatchObject({ level: 'ok' })
+    expect(checkOwner(folder)).toMatchObject({ level: 'ok' })
     expect(await checkDatabases(folder, readContents(folder), true)).toMatchObject([{ level: 'info' }])
   })
 

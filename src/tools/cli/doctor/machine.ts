@@ -3,7 +3,6 @@ import { availableParallelism } from 'node:os'
 import { formatBytes, formatCount } from '../../../std/text/format.ts'
 import { memoryBytes } from '../../../std/os/machine.ts'
 import { listenBacklog, reservedFiles } from '../../../std/os/socket-limits.ts'
-import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { type Finding, finding } from '../../../link/doctor-report-contract.ts'
 
 interface ConnectionLimits {
@@ -11,47 +10,16 @@ interface ConnectionLimits {
   readonly watchersMax: number
 }
 
-const nodeVersionMin = 26
+/** In earlier versions, `node:sqlite` can omit a column that another program has just added. */
+const nodeVersionMin = '26.10'
 
 export function checkNode(version: string = process.versions.node): Finding {
-  if (Number.parseInt(version, 10) < nodeVersionMin)
+  if (version.localeCompare(nodeVersionMin, 'en', { numeric: true }) < 0)
     return finding('node', 'error', `Node ${version}`, `Install Node ${nodeVersionMin} or newer.`)
   return finding('node', 'ok', `Node ${version}`)
 }
 
-export async function checkSqlite(): Promise<Finding> {
-  try {
-    const { DatabaseSync } = await import('@photostructure/sqlite')
-    const memory = new DatabaseSync(':memory:')
-    const { version } = memory.prepare('select sqlite_version() as version').get() as { version: string }
-    const options = (memory.prepare('pragma compile_options').all() as { compile_options: string }[]).map((row) => row.compile_options)
-    memory.close()
-    const threads = options.find((option) => option.startsWith('THREADSAFE='))?.slice('THREADSAFE='.length) ?? '1'
-    if (threads === '0')
-      return finding(
-        'sqlite',
-        'error',
-        `SQLite ${version}, built for one thread only`,
-        'Reinstall the packages, so that the driver uses its bundled SQLite.',
-      )
-    const sessions = options.includes('ENABLE_SESSION')
-    if (!sessions)
-      return finding(
-        'sqlite',
-        'error',
-        `SQLite ${version}, without sessions`,
-        'Reinstall the packages, so that the driver uses its bundled SQLite.',
-      )
-    return finding('sqlite', 'ok', `SQLite ${version}, thread-safe, with sessions`)
-  } catch (error) {
-    return finding(
-      'sqlite',
-      'error',
-      `the driver does not load: ${errorMessage(error).split('\n')[0]}`,
-      `Reinstall the packages on this machine (npm ci). They include a binary for ${process.platform} ${process.arch}.`,
-    )
-  }
-}
+export const checkSqlite = (): Finding => finding('sqlite', 'ok', `SQLite ${process.versions['sqlite']}`)
 
 const openFilesMin = 1_024
 

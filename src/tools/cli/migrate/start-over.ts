@@ -1,7 +1,7 @@
 /** The part of `headrace migrate --start-over` for SQLite files. It changes only what a start would refuse. */
 import { existsSync, statSync } from 'node:fs'
 import { basename, dirname } from 'node:path'
-import type { DatabaseSyncInstance } from '@photostructure/sqlite'
+import type { DatabaseSync } from 'node:sqlite'
 import type { App } from '../../../process/app-contract.ts'
 import { sqliteError } from '../../../connections/sqlite/errors.ts'
 import { openToWrite } from '../../../connections/sqlite/file.ts'
@@ -70,7 +70,7 @@ function forgetUnmarkedFiles(options: HomeOptions): void {
 }
 
 /** Runs `action` in one transaction, if the file has content. Throws 'data-in-use' if a node is running. */
-function inFile<T>(path: string, action: (database: DatabaseSyncInstance, marker: FileMarker | null) => T): T | undefined {
+function inFile<T>(path: string, action: (database: DatabaseSync, marker: FileMarker | null) => T): T | undefined {
   // SQLite would delete the WAL next to an empty file.
   if (!statSync(path, { throwIfNoEntry: false })?.size) return undefined
   // Only a home has a lock file.

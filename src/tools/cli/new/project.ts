@@ -118,8 +118,6 @@ function buildPackageJson(name: string, database: ProjectFlags['database'], ownP
       ...pickVersions(ownPackage.dependencies, 'zod'),
     },
     devDependencies: pickVersions(ownPackage.devDependencies, '@types/node', 'typescript'),
-    // The SQLite package includes its binaries. npm warns about its install script until the project allows or denies the script.
-    allowScripts: { '@photostructure/sqlite': false },
   }
 }
 

@@ -12,11 +12,8 @@ export function addVersion(program: Command): void {
     .option('--json', 'print the result as one JSON object')
     .action(
       wrapAction(async ({ terminal }) => {
-        const { DatabaseSync } = await import('@photostructure/sqlite')
-        const memory = new DatabaseSync(':memory:')
-        const { sqlite } = memory.prepare('select sqlite_version() as sqlite').get() as { sqlite: string }
-        memory.close()
-        const versions = { headrace: version, node: process.version.slice(1), sqlite, platform: `${process.platform} ${process.arch}` }
+        const { node, sqlite = 'none' } = process.versions
+        const versions = { headrace: version, node, sqlite, platform: `${process.platform} ${process.arch}` }
         terminal.printJson(versions)
         for (const line of formatTable(Object.entries(versions))) terminal.print(line)
         return exitCodes.ok

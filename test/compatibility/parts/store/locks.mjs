@@ -4,7 +4,7 @@
  */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { createLocks } from 'headrace/lock'
 import { mysqlFenced, mysqlFenceSql } from 'headrace/mysql'
 import { postgresFenced, postgresFenceSql, postgresLocks } from 'headrace/postgres'

@@ -6,7 +6,7 @@
 import { mkdtempSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { mysql } from 'headrace/mysql'
 import { postgres } from 'headrace/postgres'
 import { sqlite, sqliteSagaLog } from 'headrace/sqlite'

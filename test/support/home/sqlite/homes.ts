@@ -2,7 +2,7 @@
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { onTestFinished } from 'vitest'
 import { sqlite } from '../../../../src/databases/sqlite/database.ts'
 import type { Home, HomeOptions } from '../../../../src/home/contract.ts'
@@ -78,7 +78,7 @@ export function tamper(dataDir: string, name: string, sql: string): void {
 export function rowsIn(dataDir: string, name: string, sql = 'select id from item order by n'): unknown[] {
   const database = new DatabaseSync(join(dataDir, `${name}.sqlite`), { readOnly: true, returnArrays: true })
   try {
-    return (database.prepare(sql).all() as unknown[][]).map(([first]) => first)
+    return (database.prepare(sql).all() as unknown as unknown[][]).map(([first]) => first)
   } finally {
     database.close()
   }

@@ -6,7 +6,7 @@
  * The effect of each step is one row in a SQLite file. As with the barrier of a real service, a repeated call takes
  * effect only once.
  */
-import { DatabaseSync } from '@photostructure/sqlite'
+import { DatabaseSync } from 'node:sqlite'
 import { z } from 'zod'
 import { createOrchestrator, defineSaga, defineTcc, defineThreePhase, StepRefused } from 'headrace/transaction'
 import { sqliteSagaLog } from 'headrace/sqlite'

@@ -6,7 +6,7 @@
  * The log can use a separate file, or the file of one of the app's databases. In the second case, the app's commands
  * can start runs as part of their own commit (`enqueueSaga`).
  */
-import type { StatementSyncInstance } from '@photostructure/sqlite'
+import type { StatementSync } from 'node:sqlite'
 import { checkNames, checkInteger } from '../../../../std/options/bounds.ts'
 import { HeadraceError } from '../../../../std/errors/errors.ts'
 import { Lifetime } from '../../../../std/async/lifetime.ts'
@@ -78,7 +78,7 @@ const statements = {
   deleteRecords: 'delete from saga_record where id = ?',
 } as const
 
-type Statements = { readonly [K in keyof typeof statements]: StatementSyncInstance }
+type Statements = { readonly [K in keyof typeof statements]: StatementSync }
 
 /**
  * Opens a saga log in a SQLite file.

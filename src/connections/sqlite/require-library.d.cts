@@ -1,2 +1,0 @@
-/** Returns the exports of `@photostructure/sqlite`. */
-export function requireLibrary(): unknown
