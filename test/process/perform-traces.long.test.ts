@@ -9,12 +9,12 @@ import { afterTest } from '../support/apps.ts'
 
 const tracing = `
 import { trace } from '@opentelemetry/api'
-import { BasicTracerProvider } from '@opentelemetry/sdk-trace-base'
+import { TracerProvider } from '@opentelemetry/sdk-trace'
 import { traceCommands } from 'headrace/opentelemetry'
 
 const onEnd = (span) =>
   console.log(JSON.stringify({ span: span.name, ...span.spanContext(), parent: span.parentSpanContext?.spanId, pid: process.pid }))
-trace.setGlobalTracerProvider(new BasicTracerProvider({ spanProcessors: [{ onStart() {}, onEnd }] }))
+trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [{ onStart() {}, onEnd }] }))
 traceCommands()
 `
 
