@@ -1,6 +1,6 @@
 /** Computes the times of a cron expression for handlers, so that a follow-up can repeat on a schedule that is stored in a row. */
+import { isDate } from 'node:util/types'
 import { endlessTimes } from '../components/queue/schedules/schedule-times.ts'
-import { isDate } from '../std/date.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { checkOptions } from '../std/options/arguments.ts'
 

@@ -1,5 +1,5 @@
 /** Lets `perform` decide about its next attempt, by throwing one of the errors that this file creates. */
-import { isDate } from '../std/date.ts'
+import { isDate } from 'node:util/types'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
 import { checkOptions, refuseExtraArguments } from '../std/options/arguments.ts'

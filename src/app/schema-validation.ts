@@ -36,11 +36,7 @@ const isAsyncBySchema = new WeakMap<object, boolean>()
 export function runSchema<Output>(schema: StandardSchemaV1<unknown, Output>, value: unknown): SchemaResult<Output> {
   const standard = schema['~standard']
   if (standard.vendor !== 'zod' || !('safeParseAsync' in schema)) return standard.validate(value)
-  let isAsync = isAsyncBySchema.get(schema)
-  if (isAsync === undefined) {
-    isAsync = hasAsyncFunction(schema, { seen: new Set(), shapes: 0 }, 0)
-    isAsyncBySchema.set(schema, isAsync)
-  }
+  const isAsync = isAsyncBySchema.getOrInsertComputed(schema, () => hasAsyncFunction(schema, { seen: new Set(), shapes: 0 }, 0))
   if (isAsync)
     return (schema as Zod<Output>).safeParseAsync(value).then((result) => (result.success ? { value: result.data } : result.error))
   const validation = standard.validate(value)

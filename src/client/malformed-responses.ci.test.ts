@@ -15,7 +15,6 @@ import { describe, expect, test } from 'vitest'
 import { afterTest } from '../../test/support/apps.ts'
 import { refusingAddress } from '../../test/support/refusing-address.ts'
 import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { freePort } from '../std/net/free-port.ts'
 import { sendCommand, sendQuery } from './send-and-wait.ts'
 import { ClientError, type ClientOptions, createClient, type Fetch } from './node.ts'
@@ -172,7 +171,7 @@ test('uses a response that arrived while the process was paused, instead of timi
 })
 
 test('a slow request that probes a node after a failure does not block other calls', async () => {
-  const probeResponse = deferred<ServerResponse>()
+  const probeResponse = Promise.withResolvers<ServerResponse>()
   const url = await serve((request, response, number) => {
     if (number === 0) request.socket.destroy()
     else if (request.url === '/queries/report') probeResponse.resolve(response)

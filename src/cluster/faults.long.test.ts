@@ -19,7 +19,6 @@ import { accept, type AppOptions, command, defineApp } from '../entries/index.ts
 import { postgresQueue } from '../components/queue/postgres/engine.ts'
 import { sqliteQueue } from '../components/queue/sqlite/engine.ts'
 import { pause } from '../std/async/backoff.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { freePort, serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { connectClient, countingApp, createDatabase, nodes, resets, startApp } from '../../test/support/cluster/harness.ts'
@@ -471,7 +470,7 @@ describe.skipIf(missing !== null)(`a node in a cluster${skipSuffix(missing)}`, {
   it('neither takes over home nor accepts connections from other nodes once it is stopping', async () => {
     const url = await createDatabase()
     const client = await connectClient(url)
-    const [begun, end] = [deferred<void>(), deferred<void>()]
+    const [begun, end] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const slow = command('slow', {
       input: z.object({}),
       key: () => 'slow',

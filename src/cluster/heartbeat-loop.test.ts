@@ -1,6 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { HeartbeatLoop } from './heartbeat-loop.ts'
 import { PeerChallenge } from './peer-challenge.ts'
 
@@ -8,7 +7,7 @@ it('a heartbeat that is triggered while another is in flight is sent immediately
   vi.useFakeTimers()
   onTestFinished(() => void vi.useRealTimers())
   const clusterState: ClusterState = { ownership: null, batch: 0, server: '', secret: '', nodes: [] }
-  const slow = deferred<ClusterState>()
+  const slow = Promise.withResolvers<ClusterState>()
   let heartbeatCount = 0
   const home = { heartbeat: async () => (++heartbeatCount === 2 ? slow.promise : clusterState) } as unknown as SharedHome
   const heartbeats = await HeartbeatLoop.create({

@@ -3,7 +3,6 @@
  * and runs faster while this node is searching for the owner.
  */
 import type { ClusterState, NodeInfo, SharedHome } from '../home/cluster-contract.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach, reportDefect } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Wakeup } from '../std/async/wakeup.ts'
@@ -32,7 +31,7 @@ export class HeartbeatLoop {
   readonly #wakeup = new Wakeup()
   #clusterState: ClusterState
   /** Resolves with the result of the next heartbeat, for the callers of `probeHome`. */
-  #nextResult: Deferred<boolean> | null = null
+  #nextResult: PromiseWithResolvers<boolean> | null = null
   /** Null if the last heartbeat succeeded. */
   lastError: unknown = null
   /** On the monotonic clock. */
@@ -72,7 +71,7 @@ export class HeartbeatLoop {
    */
   probeHome(): Promise<boolean> {
     this.trigger()
-    this.#nextResult ??= deferred()
+    this.#nextResult ??= Promise.withResolvers()
     return this.#nextResult.promise
   }
 

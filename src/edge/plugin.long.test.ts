@@ -9,7 +9,6 @@ import { beforeEach, expect, test, vi } from 'vitest'
 import { partsOf } from '../../test/process/processes.ts'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import { NodeProcesses } from '../process/node-processes.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { headrace } from './plugin.ts'
 import { serve } from './server/serve.ts'
@@ -42,7 +41,7 @@ test.for(['at its start', 'later'])(
     const server = createFastify({ pluginTimeout: 0 })
     afterTest(() => server.close())
     const node = new NodeProcesses({ file, log: server.log })
-    const failure = deferred<HeadraceError>()
+    const failure = Promise.withResolvers<HeadraceError>()
     if (when === 'later') Object.assign(node, { failure: failure.promise })
     await server.register(headrace, { app: node as never })
     const status = async (path: string): Promise<number> => (await server.inject(path)).statusCode

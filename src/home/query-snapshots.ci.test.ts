@@ -8,7 +8,6 @@ import { type Engine, openDatabase, type TestDatabase } from '../../test/support
 import { serverMissing, startPgbouncer } from '../../test/support/dev-servers/servers.ts'
 import { postgres } from '../entries/postgres.ts'
 import { accept, command, type DatabaseHandle, defineApp, query, table } from '../entries/index.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { openReaders } from './open-query-readers.ts'
 
@@ -118,7 +117,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
     expect(new Set(await endings(({ bank }) => bank.sql`select missing from account`))).toEqual(new Set(['sql-failed']))
     // Nothing awaits the first failure, and it must not terminate the process.
     expect(await codeOf(ask(({ accounts }) => [accounts.find({ missing: 1 }), accounts.find({ missing: 2 })][1]))).toBe('sql-failed')
-    const late = deferred<void>()
+    const late = Promise.withResolvers<void>()
     const hanging: Load = async ({ accounts }) => {
       await accounts.get(1)
       await late.promise
@@ -199,7 +198,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
     const { handle, runExternal } = await openWithReaders(1)
     await runExternal('create schema other; create table other.account as select 1 as id, 7 as cents')
     const ask = await startQueries(handle)
-    const [hasRead, hasYielded] = [deferred<void>(), deferred<void>()]
+    const [hasRead, hasYielded] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const steps: unknown[] = []
     const losing = ask(async ({ accounts, bank }) => {
       steps.push('start')
@@ -218,7 +217,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
 
   test('can still read after it has ended or timed out, and does not run again', async () => {
     const ask = await startQueries((await openBank('sqlite')).handle)
-    const late = deferred<void>()
+    const late = Promise.withResolvers<void>()
     const reads: unknown[] = []
     const readLate: Load = async ({ accounts }) => reads.push(await late.promise.then(() => accounts.get(2)))
     await ask((sources) => [readLate(sources)].length)
@@ -240,7 +239,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
 
   test('may await a query whose load other callers share, or a query without tables', async () => {
     const ask = await startQueries((await openWithReaders(2)).handle)
-    const [hasRead, isShared] = [deferred<void>(), deferred<void>()]
+    const [hasRead, isShared] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const shared = sumAround(() => {
       hasRead.resolve()
       return isShared.promise
@@ -260,7 +259,7 @@ describe.skipIf(missing !== null)(`a query with tables${missing === null ? '' : 
   test('blocks no other query while its second run waits before the first read', async () => {
     const ask = await startQueries((await openBank('sqlite')).handle)
     const slow = sumAround(() => sleep(25))
-    const [isWaiting, lock] = [deferred<void>(), deferred<void>()]
+    const [isWaiting, lock] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     let waiting = 0
     const locking =
       (runs = 0): Load =>

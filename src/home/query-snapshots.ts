@@ -9,7 +9,6 @@ import type { ReadDatabase, Row } from '../databases/contract.ts'
 import type { ReadScope, Snapshot, SnapshotSource } from '../databases/snapshot-contract.ts'
 import { readerOf } from '../databases/sql/database-method-calls.ts'
 import type { MethodCall } from '../databases/sql/method-call.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import type { Readers } from './contract.ts'
 import { type Claim, SnapshotPermits } from './snapshot-permits.ts'
@@ -44,9 +43,7 @@ export function runOpener(sources: ReadonlyMap<string, SnapshotSource>, readerFo
     const run = {
       isLost: false,
       database(name: string): ReadDatabase {
-        const database = databases.get(name) ?? open(name)
-        databases.set(name, database)
-        return database
+        return databases.getOrInsertComputed(name, () => open(name))
       },
       close() {
         for (const queue of queues) detach(queue.close())
@@ -56,7 +53,7 @@ export function runOpener(sources: ReadonlyMap<string, SnapshotSource>, readerFo
   }
 }
 
-interface Read extends Deferred<readonly Row[] | number> {
+interface Read extends PromiseWithResolvers<readonly Row[] | number> {
   readonly call: MethodCall
 }
 
@@ -86,7 +83,7 @@ class ReadQueue {
       this.#claim.onLost()
       return this.#closed.then(() => this.#readOnce(call))
     }
-    const { promise, resolve, reject } = deferred<readonly Row[] | number>()
+    const { promise, resolve, reject } = Promise.withResolvers<readonly Row[] | number>()
     clearTimeout(this.#idleTimer)
     this.#reads.push({ call, promise, resolve, reject })
     this.#sending ??= this.#sendAll()

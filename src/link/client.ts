@@ -13,7 +13,6 @@
  */
 import type { Socket } from 'node:net'
 import type { Limits } from '../app/options.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach, reportDefect } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { SequenceMap } from '../std/collections/sequence-map.ts'
@@ -100,7 +99,7 @@ export class LinkClient implements Link {
   #lastRefusal: { readonly text: string; readonly error: HeadraceError } | null = null
   /** The oldest ping without a reply. The owner reads in order, so a reply proves that it has read all earlier calls. */
   #pendingPing: { readonly number: number; readonly at: number } | null = null
-  #described: Deferred<AppDescription> = deferred()
+  #described: PromiseWithResolvers<AppDescription> = Promise.withResolvers()
   #description: AppDescription | null = null
 
   constructor(options: LinkClientOptions) {
@@ -258,7 +257,7 @@ export class LinkClient implements Link {
     const text = JSON.stringify(args)
     const refusal = this.#refusal() ?? sizeErrorOf(text)
     if (refusal !== null) throw refusal
-    const reply = deferred<string>()
+    const reply = Promise.withResolvers<string>()
     const number = this.#nextNumber()
     const cancel = (): void => {
       if (this.#remove(number) === undefined) return
@@ -393,7 +392,7 @@ export class LinkClient implements Link {
     this.#description = description
     this.#described.resolve(description)
     // A restarted owner may have loaded a different version of the app.
-    this.#described = deferred()
+    this.#described = Promise.withResolvers()
     this.#described.resolve(description)
     this.#state = 'owned'
     this.#hasAbandonedCalls = false

@@ -1,6 +1,5 @@
 /** The owner's side of the connection to a single edge. */
 import type { Socket } from 'node:net'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { SequenceMap } from '../std/collections/sequence-map.ts'
 import { withTimeout } from '../std/async/timeout.ts'
@@ -40,7 +39,7 @@ export class Connection implements ReplyChannel {
   #flushing = false
   #lastWriteAt = performance.now()
   #lastMetrics = '[]'
-  #pendingMetrics: Deferred<string> | null = null
+  #pendingMetrics: PromiseWithResolvers<string> | null = null
   #paused = false
 
   constructor(socket: Socket, dependencies: ConnectionDependencies, nodeMetrics: () => Promise<string>, onHandshake: () => void) {
@@ -195,7 +194,7 @@ export class Connection implements ReplyChannel {
    */
   requestMetrics(): Promise<string> {
     if (this.#pendingMetrics === null) {
-      this.#pendingMetrics = deferred()
+      this.#pendingMetrics = Promise.withResolvers()
       this.#frames.begin(toEdge.requestMetrics)
       this.#scheduleFlush()
     }

@@ -13,7 +13,7 @@
  *   may have applied the command but did not reply, the error is 'outcome-unknown'. In that case, the error never
  *   claims that nothing was written.
  */
-import type { CacheStats } from '../components/cache/stats.ts'
+import type { CacheStats } from '../components/cache/stats-contract.ts'
 import type { Limits } from '../app/options.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { BlockedKey, DeadLetter, HomeCounts, KnownId, DeadLetterPage, OutcomeStatus } from '../home/contract.ts'

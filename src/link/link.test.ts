@@ -10,7 +10,6 @@ import { join } from 'node:path'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { useSteppedClock } from '../../test/support/stepped-clock.ts'
 import { resolveOptions } from '../app/options.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { defectCode } from '../std/async/detach.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { TcpProxy } from '../../test/support/tcp-proxy.ts'
@@ -39,7 +38,7 @@ const identity = { headers: ['authorization'], keepMs: 5 }
 /** Creates a fake owner that records the commands it receives. The test decides when and how each command is answered. */
 function testOwner(changes: Partial<Link> = {}) {
   const taken: { message: CommandMessage; caller: Caller; kept: boolean }[] = []
-  const arrivals: { count: number; arrived: Deferred<void> }[] = []
+  const arrivals: { count: number; arrived: PromiseWithResolvers<void> }[] = []
   const link: Link = {
     describe: async () => ({
       name: 'test',
@@ -89,7 +88,7 @@ function testOwner(changes: Partial<Link> = {}) {
     ...changes,
   }
   const arrived = (count: number): Promise<void> => {
-    const arrival = { count, arrived: deferred<void>() }
+    const arrival = { count, arrived: Promise.withResolvers<void>() }
     arrivals.push(arrival)
     if (taken.length >= count) arrival.arrived.resolve()
     return arrival.arrived.promise
@@ -112,7 +111,7 @@ const command = (id: string): CommandMessage => ({
 
 /** Creates a caller whose `received` promise resolves to its first notification: an outcome, 'kept' or an error. */
 function listener(): Caller & { readonly received: Promise<unknown> } {
-  const received = deferred<unknown>()
+  const received = Promise.withResolvers<unknown>()
   return {
     received: received.promise,
     settled: (outcome: Settled) => received.resolve(outcome),
@@ -228,7 +227,7 @@ describe('an outcome that an edge has received', () => {
   }
 
   test('is passed to its caller after the new commands of the same event loop turn are sent to the owner', async () => {
-    const written = deferred<number>()
+    const written = Promise.withResolvers<number>()
     let bytesSince = (): number => 0
     await withFirstOutcome({ ...listener(), settled: () => written.resolve(bytesSince()) }, (link, socket) => {
       const before = socket.bytesWritten
@@ -324,7 +323,7 @@ describe('when an owner exits', () => {
     const path = temporaryPath()
     const owner = testOwner()
     const server = await serve(owner.link, path)
-    const gone = deferred<void>()
+    const gone = Promise.withResolvers<void>()
     const link = client(path, { onDisconnect: gone.resolve })
     await link.describe()
     const [applied, passedOn, never] = [listener(), listener(), listener()]
@@ -344,7 +343,7 @@ describe('when an owner exits', () => {
 
   test('an in-flight redrive fails instead of being resent', async () => {
     const path = temporaryPath()
-    const requested = deferred<void>()
+    const requested = Promise.withResolvers<void>()
     const owner = testOwner()
     owner.link.operations.redrive = () => {
       requested.resolve()
@@ -401,7 +400,7 @@ describe('a link to another machine', () => {
     vi.useFakeTimers({ toFake: ['setInterval', 'clearInterval', 'performance'] })
     cleanups.push(() => vi.useRealTimers())
     const sockets: Socket[] = []
-    const left = deferred<void>()
+    const left = Promise.withResolvers<void>()
     const connectTo = (): Socket => {
       const socket = connect({ host: '127.0.0.1', port: proxy.port })
       sockets.push(socket)
@@ -550,7 +549,7 @@ describe('a peer that sends malformed data', () => {
 
   test('to an edge is disconnected, and the edge then connects to the real owner', async () => {
     const path = temporaryPath()
-    const met = deferred<void>()
+    const met = Promise.withResolvers<void>()
     const impostor = createServer((socket) => {
       socket.on('error', () => {})
       socket.resume().write('HTTP/1.1 200 OK\r\n\r\n')

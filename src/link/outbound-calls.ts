@@ -1,5 +1,4 @@
 /** The calls that an edge has sent and that have no reply yet. The edge stores them so that it can resend them to the next owner. */
-import type { Deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { type Caller, type CommandMessage, routingRules, type OperationName, type RequestName, type Taken } from './contract.ts'
 import type { FrameWriter } from './frames.ts'
@@ -97,11 +96,11 @@ export class OutboundCommand implements OutboundCall, Taken {
 export class OutboundRequest implements OutboundCall {
   readonly number: number
   readonly method: OperationName | RequestName
-  readonly reply: Deferred<string>
+  readonly reply: PromiseWithResolvers<string>
   readonly #argsJson: string
   attempts = 0
 
-  constructor(number: number, method: OperationName | RequestName, argsJson: string, reply: Deferred<string>) {
+  constructor(number: number, method: OperationName | RequestName, argsJson: string, reply: PromiseWithResolvers<string>) {
     this.number = number
     this.method = method
     this.#argsJson = argsJson

@@ -1,5 +1,4 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { deferred } from '../std/async/deferred.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import { Authenticator } from './authenticator.ts'
 
@@ -7,7 +6,7 @@ import { Authenticator } from './authenticator.ts'
 async function resultsAfter(checkMs: number): Promise<{ readonly begunAtOnce: number; readonly results: string[] }> {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   onTestFinished(() => void vi.useRealTimers())
-  const gate = deferred<void>()
+  const gate = Promise.withResolvers<void>()
   let begun = 0
   const identify = async ({ tenant = '' }: Record<string, string>) => {
     begun += 1

@@ -5,7 +5,6 @@
 import type { Limits } from '../app/options.ts'
 import type { Link } from '../link/contract.ts'
 import type { Sender } from '../app/identify-caller.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { FifoSet } from '../std/collections/fifo-set.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 
@@ -13,7 +12,7 @@ export class Authenticator {
   readonly #identify: Link['identify']
   readonly #runningMax: number
   #running = 0
-  readonly #waiting = new FifoSet<Deferred<void>>()
+  readonly #waiting = new FifoSet<PromiseWithResolvers<void>>()
   readonly #waitingMax: number
   readonly #waitMsMax: number
   readonly #overloaded: HeadraceError
@@ -52,7 +51,7 @@ export class Authenticator {
   /** `Semaphore` would need an `AbortSignal` for each caller, which costs more than the check of a token. */
   async #waitForTurn(): Promise<void> {
     if (this.#waiting.size >= this.#waitingMax) throw this.#overloaded
-    const turn = deferred<void>()
+    const turn = Promise.withResolvers<void>()
     this.#waiting.add(turn)
     const timer = setTimeout(() => {
       this.#waiting.delete(turn)

@@ -2,7 +2,6 @@ import { expect, it, onTestFinished } from 'vitest'
 import { z } from 'zod'
 import { sqlite } from '../entries/sqlite.ts'
 import { defineApp, query, table } from '../entries/index.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { withholdInherited } from './inherited-batches.ts'
 import { tableTagOf } from './live/tags.ts'
 import { QueryService } from './queries/query-service.ts'
@@ -21,7 +20,7 @@ it.each([
   })
   onTestFinished(() => queries.close())
   const read = () => queries.run({ query: 'balance', input: 'null', tenant: 'default', caller: '' }, undefined)
-  const [ended, revealed] = [deferred<boolean>(), deferred<void>()]
+  const [ended, revealed] = [Promise.withResolvers<boolean>(), Promise.withResolvers<void>()]
   await read()
   await withholdInherited(
     { gid: 'g', databases: ['wallet'], ids: ['one'], stale, ended: ended.promise },

@@ -16,7 +16,6 @@ import {
 import { memory } from '../entries/memory.ts'
 import { sqlite } from '../entries/sqlite.ts'
 import { accept, command, defineApp, HeadraceError, query } from '../entries/index.ts'
-import { deferred } from '../std/async/deferred.ts'
 
 const put = command('thing.put', { input: z.object({ id: z.string() }), key: ({ id }) => id, run: () => accept() })
 
@@ -209,8 +208,8 @@ describe('an app, during its lifecycle,', () => {
   })
 
   it('refuses a command that is still being validated when it stops, and does not apply it afterwards', async () => {
-    const checked = deferred<boolean>()
-    const requested = deferred<void>()
+    const checked = Promise.withResolvers<boolean>()
+    const requested = Promise.withResolvers<void>()
     const isKnown = (): Promise<boolean> => {
       requested.resolve()
       return checked.promise

@@ -5,7 +5,6 @@
 import { byTenant } from '../app/routing.ts'
 import type { CommandAddress, OutcomeState, Settled } from '../link/contract.ts'
 import { pause } from '../std/async/backoff.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import { withTimeout } from '../std/async/timeout.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -64,7 +63,7 @@ export class OutcomeLookup {
         throw new HeadraceError('not-ready', `Partition ${index} does not respond, and may have the command.`)
       }),
     )
-    const done = deferred<OutcomeState>()
+    const done = Promise.withResolvers<OutcomeState>()
     const watch = async (request: Promise<OutcomeState>): Promise<OutcomeState> => {
       const found = await request
       if (found.state === 'done') done.resolve(found)

@@ -8,7 +8,6 @@ import { connectClient } from '../../test/support/cluster/harness.ts'
 import { serverMissing } from '../../test/support/dev-servers/servers.ts'
 import { postgres } from '../databases/postgres/database.ts'
 import { type App, accept, command, defineApp, table } from '../entries/index.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { TcpProxy } from '../../test/support/tcp-proxy.ts'
 import { accountIn, bank, bankDatabase, start } from '../../test/support/partitions/bank.ts'
 import { freezeFor, useSteppedClock } from '../../test/support/stepped-clock.ts'
@@ -144,7 +143,11 @@ describe.skipIf(missing !== null)(`partitions in PostgreSQL${skipSuffix(missing)
 
   it('a stop ends within stopTimeoutMs, although a handler never returns', async () => {
     useSteppedClock()
-    const [databases, running, released] = [{ shop: postgres('bank', { url: await bankDatabase() }) }, deferred<void>(), deferred<void>()]
+    const [databases, running, released] = [
+      { shop: postgres('bank', { url: await bankDatabase() }) },
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<void>(),
+    ]
     onTestFinished(() => released.resolve())
     const run = () => {
       running.resolve()

@@ -15,7 +15,6 @@ import { deserializeError } from '../link/protocol.ts'
 import type { StopDeadline } from '../link/stop-deadline.ts'
 import type { Logger } from '../operate/observe/log.ts'
 import { backoffMs, pause } from '../std/async/backoff.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
@@ -124,8 +123,8 @@ export class ChildSupervisor<ChildConfig> {
   readonly ready: Promise<Listening>
   readonly #options: ChildOptions<ChildConfig>
   readonly #heartbeatReaders: readonly HeartbeatReader[]
-  readonly #loaded: Deferred<readonly ReaderRole[]> = deferred()
-  readonly #ready: Deferred<Listening> = deferred()
+  readonly #loaded: PromiseWithResolvers<readonly ReaderRole[]> = Promise.withResolvers()
+  readonly #ready: PromiseWithResolvers<Listening> = Promise.withResolvers()
   readonly #lifetime = new Lifetime()
   readonly #running: Promise<void>
   #name: string

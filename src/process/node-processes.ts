@@ -18,7 +18,6 @@ import { StopDeadline } from '../link/stop-deadline.ts'
 import { newNodeIdentity } from '../cluster/node-identity.ts'
 import { type Logger, logsEachCommand } from '../operate/observe/log.ts'
 import { EdgeLink } from '../partitions/edge-link.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
@@ -52,7 +51,7 @@ export class NodeProcesses implements ServedApp {
   /** Resolves with the error if the node fails permanently. */
   readonly failure: Promise<HeadraceError>
   readonly #options: NodeOptions
-  readonly #failure: Deferred<HeadraceError> = deferred()
+  readonly #failure: PromiseWithResolvers<HeadraceError> = Promise.withResolvers()
   readonly #owner: ChildSupervisor<OwnerConfig>
   readonly #started: Promise<void>
   readonly #nodeIdentity = newNodeIdentity()

@@ -12,7 +12,6 @@ import { forward } from '../link/forward.ts'
 import type { StopDeadline } from '../link/stop-deadline.ts'
 import type { Logger } from '../operate/observe/log.ts'
 import type { AllPartitions, PartitionLaunch, PartitionProcess } from '../partitions/contract.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Semaphore } from '../std/async/semaphore.ts'
 import { withTimeout } from '../std/async/timeout.ts'
@@ -37,7 +36,7 @@ function localLink(path: string): LinkClient {
 export function startProcess(launch: PartitionLaunch, agent: OwnerConfig, agentLog: Logger, stopDeadline: StopDeadline): PartitionProcess {
   const paths = { ...makePaths(agent.paths.folder), readers: agent.paths.readers }
   const lifetime = new Lifetime(() => new HeadraceError('stopping'))
-  const failure = deferred<HeadraceError>()
+  const failure = Promise.withResolvers<HeadraceError>()
   const { index } = launch.partition
   let supervisor: ChildSupervisor<OwnerConfig> | undefined
   let link: LinkClient | undefined

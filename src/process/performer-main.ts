@@ -6,7 +6,6 @@ import { performLimitsOf } from '../app/perform.ts'
 import type { PerformHost } from '../link/perform-contract.ts'
 import { deserializeError } from '../link/protocol.ts'
 import { callPerform } from '../owner/follow-ups/perform-call.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { HeadraceError } from '../std/errors/errors.ts'
@@ -29,7 +28,7 @@ runAsChild<LaunchConfig>(async ({ queue: _, ...app }, { forwardLogs }) => {
   // This process also exits when its owner has died. The calls then get their abort signal, but no further time.
   process.once('exit', () => lifetime.end())
   const send = groupedSender<FromPerformer>((messages) => process.send?.({ kind: 'messages', messages }))
-  const queries = new Map<number, Deferred<string>>()
+  const queries = new Map<number, PromiseWithResolvers<string>>()
   let lastQuery = 0
   let [blockedMs, tickAt] = [0, performance.now()]
   const measureBlocked = (): number => {
@@ -45,7 +44,7 @@ runAsChild<LaunchConfig>(async ({ queue: _, ...app }, { forwardLogs }) => {
 
   const run = async ({ number, call }: ToPerformer & { kind: 'call' }): Promise<void> => {
     const ask: PerformHost['ask'] = (message) => {
-      const result = deferred<string>()
+      const result = Promise.withResolvers<string>()
       queries.set(++lastQuery, result)
       send({ kind: 'query', call: number, number: lastQuery, message })
       return result.promise

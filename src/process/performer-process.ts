@@ -7,7 +7,6 @@
 import type { ChildProcess } from 'node:child_process'
 import { cleanUpMsMax, type PerformCall, type PerformEnd, type PerformHost } from '../link/perform-contract.ts'
 import { deserializeError, serializeError } from '../link/protocol.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { detach } from '../std/async/detach.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { errorMessage } from '../std/errors/thrown-values.ts'
@@ -35,10 +34,10 @@ export class PerformerProcess {
   blockedMsMax = loadMsMax
   isRetired = false
   readonly #options: PerformerOptions
-  readonly #ready = deferred<boolean>()
-  readonly #calls = new Map<number, { readonly result: Deferred<CallResult>; readonly host: PerformHost }>()
-  readonly #overruns = new Map<number, { readonly returned: Deferred<void>; readonly since: number }>()
-  readonly #ended = deferred<void>()
+  readonly #ready = Promise.withResolvers<boolean>()
+  readonly #calls = new Map<number, { readonly result: PromiseWithResolvers<CallResult>; readonly host: PerformHost }>()
+  readonly #overruns = new Map<number, { readonly returned: PromiseWithResolvers<void>; readonly since: number }>()
+  readonly #ended = Promise.withResolvers<void>()
   readonly #lifetime = new Lifetime()
   readonly #send = groupedSender<ToPerformer>((messages) => this.#write({ kind: 'messages', messages }))
   #child: ChildProcess | null = null
@@ -81,7 +80,7 @@ export class PerformerProcess {
   /** The process must be ready. Never rejects. */
   call(call: PerformCall, host: PerformHost): Promise<CallResult> {
     if (this.hasEnded) return Promise.resolve({ end: null, exit: this.#exit })
-    const result = deferred<CallResult>()
+    const result = Promise.withResolvers<CallResult>()
     this.#calls.set(++this.#lastCall, { result, host })
     this.#send({ kind: 'call', number: this.#lastCall, call })
     return result.promise
@@ -144,7 +143,7 @@ export class PerformerProcess {
       const { number, end, wasBlocked, overruns } = message
       const call = this.#calls.get(number)
       if (call === undefined) return
-      if (overruns) this.#overruns.set(number, { returned: deferred(), since: performance.now() })
+      if (overruns) this.#overruns.set(number, { returned: Promise.withResolvers(), since: performance.now() })
       call.result.resolve({ end: { ...end, overrun: this.#overruns.get(number)?.returned.promise }, wasBlocked })
       this.#calls.delete(number)
     } else if (message.kind === 'returned') {

@@ -7,7 +7,6 @@ import { isRunning } from '../../test/follow-ups/nodes.ts'
 import { afterTest, temporaryFolder } from '../../test/support/apps.ts'
 import type { Definition } from '../app/definition.ts'
 import type { PerformCall, PerformHost } from '../link/perform-contract.ts'
-import { deferred } from '../std/async/deferred.ts'
 import { idleMsMax, Performers } from './performers.ts'
 
 const source = `import { accept, command, defineApp } from 'headrace'
@@ -55,7 +54,7 @@ it('stops an idle performer, and starts another one for the next call', { timeou
 
 it('keeps the performer while a call waits for its turn', { timeout: 60_000 }, async () => {
   const { pidOfCall } = open()
-  const turn = deferred<void>()
+  const turn = Promise.withResolvers<void>()
   const waiting = pidOfCall(() => turn.promise)
   const pid = await pidOfCall()
   vi.advanceTimersByTime(idleMsMax)

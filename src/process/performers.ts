@@ -112,8 +112,7 @@ export class Performers {
   /** Resolves with null if the call no longer needs to run alone when its turn comes. */
   async #runAlone(call: PerformCall, host: PerformHost, isSuspect: boolean): Promise<PerformEnd | null> {
     const { command } = call
-    const isolation = this.#isolations.get(command) ?? { lock: new Semaphore(1), waiting: 0, isCrashing: false }
-    this.#isolations.set(command, isolation)
+    const isolation = this.#isolations.getOrInsertComputed(command, () => ({ lock: new Semaphore(1), waiting: 0, isCrashing: false }))
     isolation.waiting += 1
     await isolation.lock.acquire()
     try {

@@ -42,9 +42,7 @@ export async function openReader({
   const openings = new Map<number | undefined, Promise<Readers>>()
   const loaders = new Map<Readers, QueryLoader>()
   const loaderOf = (readers: Readers): QueryLoader => {
-    const loader = loaders.get(readers) ?? withIndexAdvice(createQueryLoader(definition, readers), definition, readers)
-    loaders.set(readers, loader)
-    return loader
+    return loaders.getOrInsertComputed(readers, () => withIndexAdvice(createQueryLoader(definition, readers), definition, readers))
   }
   const open = (partition: number | undefined): Promise<Readers> => {
     const opening =

@@ -27,9 +27,7 @@ const madeUpLocations = new WeakMap<object, string>()
 /** A queue engine, saga log or database without a location is taken to differ from every other store. */
 export function locationOf(store: { readonly location?: string | undefined }): string {
   if (store.location !== undefined) return store.location
-  const location = madeUpLocations.get(store) ?? clientName()
-  madeUpLocations.set(store, location)
-  return location
+  return madeUpLocations.getOrInsertComputed(store, () => clientName())
 }
 
 /** A digest bounds the length of a ref, and does not reveal a path or an address. */

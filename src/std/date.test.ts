@@ -1,6 +1,6 @@
+import { isDate } from 'node:util/types'
 import { runInNewContext } from 'node:vm'
 import { expect, test } from 'vitest'
-import { isDate } from './date.ts'
 
 test('recognizes a Date from any JavaScript realm', () => {
   expect([new Date(0), new Date(Number.NaN), runInNewContext('new Date(0)')].map(isDate)).toEqual([true, true, true])

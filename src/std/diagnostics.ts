@@ -234,12 +234,7 @@ export type DiagnosticName = keyof DiagnosticEvents
 const channels = new Map<DiagnosticName, Channel>()
 
 function channelOf(name: DiagnosticName): Channel {
-  let known = channels.get(name)
-  if (known === undefined) {
-    known = channel(name)
-    channels.set(name, known)
-  }
-  return known
+  return channels.getOrInsertComputed(name, () => channel(name))
 }
 
 export function publish<Name extends DiagnosticName>(name: Name, build: () => DiagnosticEvents[Name]): void {

@@ -1,13 +1,12 @@
 import { performance } from 'node:perf_hooks'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { deferred } from '../std/async/deferred.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import { Pacer } from './pacer.ts'
 
 /** Runs tasks on a simulated clock, and returns their share of the time in the second half of the run. Other work fills `otherLoad` of the remaining time. */
 async function shareOfTasks(otherLoad: number, ms: number): Promise<number> {
   let [now, active, taskMs, adjustedAt] = [0, 0, 0, 0]
-  const [lifetime, ended] = [new Lifetime(), deferred<number>()]
+  const [lifetime, ended] = [new Lifetime(), Promise.withResolvers<number>()]
   onTestFinished(() => void vi.restoreAllMocks())
   vi.spyOn(performance, 'now').mockImplementation(() => now)
   vi.spyOn(performance, 'eventLoopUtilization').mockImplementation(() => ({ active, idle: 0, utilization: 0 }))

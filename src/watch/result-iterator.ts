@@ -3,7 +3,6 @@
  * newest result. It is not a generator, because `return` must end a `next` that is waiting.
  */
 import type { QueryMessage } from '../link/contract.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import { Lifetime } from '../std/async/lifetime.ts'
 import type { HeadraceError } from '../std/errors/errors.ts'
 import type { Result, Watcher } from './contract.ts'
@@ -28,7 +27,7 @@ export function iterateResults<Value>({
   onInterrupt,
 }: ResultIteratorOptions): AsyncIterableIterator<Value> {
   const lifetime = new Lifetime()
-  const waiting: Deferred<IteratorResult<Value>>[] = []
+  const waiting: PromiseWithResolvers<IteratorResult<Value>>[] = []
   let subscription: Subscription | null = null
   let digest: string | null = null
   let isInterrupted = false
@@ -71,7 +70,7 @@ export function iterateResults<Value>({
   }
   return {
     next() {
-      const call = deferred<IteratorResult<Value>>()
+      const call = Promise.withResolvers<IteratorResult<Value>>()
       waiting.push(call)
       if (lifetime.isClosed || signals.some((signal) => signal?.aborted === true)) finish()
       else if (subscription === null) subscribe()

@@ -137,8 +137,7 @@ export class Subscriptions {
   #join(subscription: Subscription, key: string, resultId: string | undefined): WatcherGroup {
     const { query } = subscription.message
     const id = groupIdOf(query, key)
-    const group = this.#groups.get(id) ?? new WatcherGroup(key, query, this.#shared)
-    this.#groups.set(id, group)
+    const group = this.#groups.getOrInsertComputed(id, () => new WatcherGroup(key, query, this.#shared))
     group.add(subscription, resultId)
     return group
   }

@@ -13,7 +13,6 @@
 import { randomUUID } from 'node:crypto'
 import type { QueryMessage } from '../link/contract.ts'
 import type { Poll, WatchReply } from '../link/watch-contract.ts'
-import { type Deferred, deferred } from '../std/async/deferred.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 import { withAbort } from '../std/async/timeout.ts'
 import { HeadraceError, headraceErrorOf } from '../std/errors/errors.ts'
@@ -36,7 +35,7 @@ export interface WatchedKeyDependencies {
   resize(bytes: number): void
 }
 
-interface WaitingPoll extends Poll, Deferred<WatchReply> {
+interface WaitingPoll extends Poll, PromiseWithResolvers<WatchReply> {
   readonly message: QueryMessage
   /** The version when the poll arrived. */
   version: number
@@ -86,7 +85,7 @@ export class WatchedKey {
   }
 
   async poll(message: QueryMessage, poll: Poll, signal: AbortSignal | undefined): Promise<WatchReply> {
-    const { promise, resolve, reject } = deferred<WatchReply>()
+    const { promise, resolve, reject } = Promise.withResolvers<WatchReply>()
     const waiting = {
       key: poll.key,
       digest: poll.digest,

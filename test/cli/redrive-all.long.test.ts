@@ -13,7 +13,6 @@ import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { redriveAll } from '../../src/tools/cli/dlq/redrive-all.ts'
 import type { Terminal } from '../../src/tools/cli/shell/terminal.ts'
 import { serve } from '../../src/edge/index.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { serverMissing } from '../support/dev-servers/servers.ts'
 import { partsOf } from '../process/processes.ts'
 import { afterTest, type NotesOptions, createNotesApp, temporaryFolder } from '../support/apps.ts'
@@ -144,7 +143,7 @@ describe('headrace dlq redrive --all', () => {
     const losing = await startProxy(url, (nth) => (nth % 2 === 1 ? 'lost' : 'answered'))
     const { redriveMany } = n.app.link.operations
     // Make sure that both runs have listed the dead letters before either run redrives any.
-    const met = deferred<void>()
+    const met = Promise.withResolvers<void>()
     let steps = 0
     Object.assign(n.app.link.operations, {
       redriveMany: async (deadLetters: never) => {

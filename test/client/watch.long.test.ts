@@ -10,7 +10,6 @@ import { serverMissing } from '../support/dev-servers/servers.ts'
 import type { CreateServerOptions } from '../../src/edge/index.ts'
 import { serve } from '../../src/edge/server/serve.ts'
 import { accept, command, defineApp, query } from '../../src/entries/index.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 import { startBrowser } from '../console/browser.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -86,7 +85,7 @@ test('200 watches skip a node that is down, leave connections for commands, and 
 test('after a restart, a watch gets a change that it has missed, but nothing for A, B, A', async () => {
   const { client, server, start } = await startBoard()
   const watchWithGate = () => {
-    const [gate, reconnected] = [deferred<void>(), deferred<void>()]
+    const [gate, reconnected] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     let requests = 0
     const gated: typeof fetch = async (url, init) => {
       // The first two requests are those for the ticket and for the stream.

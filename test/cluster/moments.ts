@@ -2,7 +2,6 @@
  * Finds the moments of a two-phase commit in the traffic between the nodes and the servers. A fault can thereby hit a
  * node exactly before a message reaches its server, or exactly before the response reaches the node.
  */
-import { deferred } from '../../src/std/async/deferred.ts'
 import { withDeadline } from '../support/deadline.ts'
 import type { Group, GroupNode } from './group.ts'
 
@@ -45,7 +44,7 @@ const phase2Pattern = /(?:(?:commit|rollback) prepared|xa (?:commit|rollback)) '
  * watched by only one call at a time.
  */
 export function atMoment(group: Group, { step, side }: Moment, inject: (hit: Hit) => void, options: WatchOptions = {}): Promise<Hit> {
-  const reached = deferred<Hit>()
+  const reached = Promise.withResolvers<Hit>()
   const unhooks = (options.members ?? group.members).flatMap((member) => {
     let gid = options.gid
     let responding: object | undefined

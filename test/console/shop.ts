@@ -9,7 +9,6 @@ import { type HeadraceOptions, headrace } from '../../src/edge/index.ts'
 import { sqlite, sqliteQueue, sqliteSagaLog } from '../../src/entries/sqlite.ts'
 import { accept, command, defineApp, followUp, query, reject, table } from '../../src/entries/index.ts'
 import { createQueue } from '../../src/components/queue/index.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { createOrchestrator, defineSaga } from '../../src/components/transaction/index.ts'
 
 export const skus = ['sneaker-red-42', 'sneaker-red-43', 'hoodie-black-m', 'cap-navy', 'socks-3-pack', 'tote-bag']
@@ -131,7 +130,7 @@ export async function startShop(options: Omit<HeadraceOptions, 'app'> = {}) {
 
   /** Holds back all requests until the returned function is called. */
   function pause(): () => void {
-    const resumed = deferred<void>()
+    const resumed = Promise.withResolvers<void>()
     paused = resumed.promise
     return () => resumed.resolve()
   }

@@ -6,7 +6,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { type Server, serverMissing, startPostgres } from '../support/dev-servers/servers.ts'
 import { skipSuffix } from './disk.ts'
 import { AppProcess } from './process.ts'
@@ -77,7 +76,7 @@ async function relayTo(port: number): Promise<{ readonly port: number; hold(para
   return {
     port: (relay.address() as AddressInfo).port,
     hold(parameter) {
-      const { promise, resolve } = deferred<Held>()
+      const { promise, resolve } = Promise.withResolvers<Held>()
       wanted = { bytes: Buffer.from(`\0${String.fromCharCode(parameter.length)}${parameter}`), resolve }
       return promise
     },

@@ -6,7 +6,6 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { type Deferred, deferred } from '../../src/std/async/deferred.ts'
 import type { CrashPointName, QueueCrashPointName, TransactionCrashPointName } from '../../src/std/crash-point.ts'
 import { builtDist, type Places, world } from './world.ts'
 
@@ -65,7 +64,7 @@ export interface ProcessExit {
 }
 
 interface Pending {
-  readonly reply: Deferred<Reply>
+  readonly reply: PromiseWithResolvers<Reply>
   readonly onDurable: () => void
 }
 
@@ -91,7 +90,7 @@ export class AppProcess {
     for (const { reply } of this.#pending.values()) reply.reject(new Error(`No answer for ${silentMsMax} ms. ${this.#stderr}`))
     this.#pending.clear()
   }, silentMsMax)
-  #nextLine: Deferred<void> = deferred()
+  #nextLine: PromiseWithResolvers<void> = Promise.withResolvers()
   #isIgnoringOutput = false
   #next = 1
   #exit: ProcessExit | null = null
@@ -105,8 +104,8 @@ export class AppProcess {
       env: environmentOf(options),
       stdio: ['pipe', 'pipe', 'pipe'],
     })
-    const started = deferred<'ready' | Refusal | ProcessExit>()
-    const ended = deferred<ProcessExit>()
+    const started = Promise.withResolvers<'ready' | Refusal | ProcessExit>()
+    const ended = Promise.withResolvers<ProcessExit>()
     this.started = started.promise
     this.ended = ended.promise
     this.#process.stderr.on('data', (text: Buffer) => {
@@ -170,7 +169,7 @@ export class AppProcess {
    * if the request ends without that confirmation.
    */
   enqueue(submission: Submission): { readonly durable: Promise<boolean>; readonly reply: Promise<Reply> } {
-    const durable = deferred<boolean>()
+    const durable = Promise.withResolvers<boolean>()
     const reply = this.#send({ do: 'enqueue', ...submission }, () => durable.resolve(true))
     void reply.then(() => durable.resolve(false))
     return { durable: durable.promise, reply }
@@ -215,7 +214,7 @@ export class AppProcess {
   async #send(request: object, onDurable: () => void = () => undefined): Promise<Reply> {
     if (this.#exit !== null) return 'lost'
     const n = this.#next++
-    const pending = { reply: deferred<Reply>(), onDurable }
+    const pending = { reply: Promise.withResolvers<Reply>(), onDurable }
     this.#pending.set(n, pending)
     // Send all requests from one turn of the event loop in a single write, so that the first batch of a workload is the same in every run.
     const { stdin } = this.#process
@@ -226,10 +225,10 @@ export class AppProcess {
     return pending.reply.promise
   }
 
-  #handleLine(line: Record<string, unknown>, started: Deferred<'ready' | Refusal | ProcessExit>): void {
+  #handleLine(line: Record<string, unknown>, started: PromiseWithResolvers<'ready' | Refusal | ProcessExit>): void {
     if (this.#isIgnoringOutput) return
     this.#nextLine.resolve()
-    this.#nextLine = deferred()
+    this.#nextLine = Promise.withResolvers()
     if ('retried' in line) {
       this.retries += 1
       return

@@ -1,6 +1,5 @@
 /** Tests the process in which `headrace start` calls `perform`. Every call in `jobs.mjs` has one attempt only. */
 import { describe, expect, test } from 'vitest'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { partsOf } from '../process/processes.ts'
 import { afterTest } from '../support/apps.ts'
@@ -10,7 +9,7 @@ import { layoutMissing, World } from './world.ts'
 
 const missing = layoutMissing('PostgreSQL')
 const call = (name: string): Job => ({ command: 'job.call', name })
-const never = (): Promise<never> => deferred<never>().promise
+const never = (): Promise<never> => Promise.withResolvers<never>().promise
 
 describe('under headrace start', () => {
   test('perform runs in a child of the owner, and its queries see the commit that sent it', async () => {
@@ -49,7 +48,7 @@ describe('under headrace start', () => {
       const node = await world.startNode('node', { NODE_OPTIONS: '--max-old-space-size=128' })
       const owners = ownersOf(node)
       const others = ['a', 'b', 'c']
-      const othersMayEnd = deferred<object>()
+      const othersMayEnd = Promise.withResolvers<object>()
       world.respond = () => othersMayEnd.promise
       await sendJobs(node, ...others.map(call))
       await poll(() => world.calls).toHaveLength(others.length)
@@ -141,7 +140,7 @@ describe('under headrace start', () => {
   test('a follow-up whose run ends the owner becomes a dead letter, and the follow-ups around it are applied once', async () => {
     const world = await World.create('jobs', 'one SQLite file')
     const node = await world.startNode()
-    const callMayEnd = deferred<object>()
+    const callMayEnd = Promise.withResolvers<object>()
     world.respond = () => callMayEnd.promise
     await sendJobs(node, call('running'))
     await poll(() => world.calls).not.toEqual([])

@@ -1,6 +1,5 @@
 /** Tests follow-ups on two nodes that share a home in PostgreSQL. */
 import { describe, expect, test } from 'vitest'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { get, type Node, post } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { poll } from '../support/concurrent.ts'
@@ -22,7 +21,7 @@ async function startTwo(environmentOfB = {}): Promise<{ readonly world: World; r
 describe.skipIf(missing !== null)(`with two nodes${skipSuffix(missing)}`, () => {
   test('timers and a running call survive two handovers and a failover, and a former owner stops calling', async () => {
     const { world, a, b } = await startTwo()
-    const callMayEnd = deferred<object>()
+    const callMayEnd = Promise.withResolvers<object>()
     world.respond = () => callMayEnd.promise
     const changes = [
       { owner: a, change: () => handOver(b, 'a', 'b') },

@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { pause } from '../../src/std/async/backoff.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import type { Node } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
 import { poll } from '../support/concurrent.ts'
@@ -18,7 +17,7 @@ const callMs = 2_000
 
 /** Starts a call, and returns the function that lets the service respond. */
 async function startCall(world: World, node: Node): Promise<() => void> {
-  const response = deferred<object>()
+  const response = Promise.withResolvers<object>()
   world.respond = ({ subject }) => (subject === 'call' ? response.promise : {})
   await sendJobs(node, { command: 'job.call', name: 'call' })
   await poll(() => world.calls).toHaveLength(1)

@@ -2,7 +2,6 @@
 import { describe, expect, test, vi } from 'vitest'
 import type { Caller } from '../../src/link/contract.ts'
 import { pause } from '../../src/std/async/backoff.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
 import { bulk, countingShop, gaugeOf, ndjson } from './bulk-client.ts'
@@ -196,7 +195,7 @@ describe('size and time limits of a bulk request', () => {
   })
 
   test('a line gets the full keepMsMax to be persisted after the process was paused', async () => {
-    const [taken, persistRequested] = [deferred<Caller>(), deferred<void>()]
+    const [taken, persistRequested] = [Promise.withResolvers<Caller>(), Promise.withResolvers<void>()]
     const take = (_message: unknown, caller: Caller) => {
       taken.resolve(caller)
       return { keep: persistRequested.resolve }

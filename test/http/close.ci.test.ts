@@ -3,7 +3,6 @@ import { createServer as createTcpServer } from 'node:net'
 import { once } from 'node:events'
 import { describe, expect, test, vi } from 'vitest'
 import { closeOnSignals, createServer } from '../../src/edge/index.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { freePort } from '../../src/std/net/free-port.ts'
 import { bulk, countingShop } from './bulk-client.ts'
 import { call, post, shop, startShop } from './fixture.ts'
@@ -137,7 +136,7 @@ describe('closing', () => {
   })
 
   test('refuses a bulk request that was still waiting for the app when the close started', async () => {
-    const [describeCalled, describeAllowed] = [deferred<void>(), deferred<void>()]
+    const [describeCalled, describeAllowed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const { url, server } = await countingShop({
       change: (app) => ({
         describe: () => {
@@ -263,9 +262,9 @@ test('createServer returns a Fastify instance to which the user can add routes',
 
 describe('signals', () => {
   test('SIGTERM closes the server and exits with 0, and a second SIGTERM exits immediately with 1', async () => {
-    const closed = deferred<void>()
+    const closed = Promise.withResolvers<void>()
     const codes: number[] = []
-    const ended = deferred<void>()
+    const ended = Promise.withResolvers<void>()
     const stop = closeOnSignals({ close: () => closed.promise }, (code) => {
       codes.push(code)
       if (codes.length === 2) ended.resolve()
@@ -281,7 +280,7 @@ describe('signals', () => {
   })
 
   test('the process exits with 1 if the close fails', async () => {
-    const ended = deferred<number>()
+    const ended = Promise.withResolvers<number>()
     const stop = closeOnSignals({ close: () => Promise.reject(new Error('no')) }, ended.resolve)
     afterTest(async () => stop())
     process.emit('SIGINT', 'SIGINT')

@@ -3,7 +3,6 @@ import type { Socket } from 'node:net'
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, test, vi } from 'vitest'
 import { type ServeOptions, serve } from '../../src/edge/server/serve.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest, Gates, collectEvents, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 import { shop } from './fixture.ts'
@@ -137,7 +136,7 @@ describe('connections', () => {
 
   test('a failed start does not wait for its open connections', async () => {
     const app = shop({ dataDir: temporaryFolder() })
-    const [begun, failing] = [deferred<void>(), deferred<void>()]
+    const [begun, failing] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const { log, lines } = memoryLog()
     const fail = async (): Promise<never> => {
       begun.resolve()
@@ -175,7 +174,7 @@ describe('connections', () => {
   })
 
   test('the server stops reading a body from the socket while no handler consumes it', async () => {
-    const known = deferred<{ tenant: string }>()
+    const known = Promise.withResolvers<{ tenant: string }>()
     const check = vi.fn(() => known.promise)
     const { client, sockets } = await open({}, { identify: { headers: [], check } })
     client.send(order('echo.any', 'a', '\n'.repeat(2 ** 22), 'application/x-ndjson'))

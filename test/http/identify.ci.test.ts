@@ -11,7 +11,6 @@ import { sqlite } from '../../src/entries/sqlite.ts'
 import { accept, type App, type AppOptions, command, defineApp, type IdentifyOptions, query, reject } from '../../src/entries/index.ts'
 import { LinkClient } from '../../src/link/client.ts'
 import { LinkServer } from '../../src/link/server.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { type TestResponse, call, post } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
@@ -216,7 +215,7 @@ describe.each(Object.entries(places))('%s', (_place, start) => {
 
 describe('an edge whose app is in another process', () => {
   test('accepts no request before the app has reported whether it identifies callers', async () => {
-    const came = deferred<void>()
+    const came = Promise.withResolvers<void>()
     const { url, open } = await edgeOf(notes({}, { dataDir: temporaryFolder() }), {
       register: (fastify) => fastify.addHook('preHandler', async () => came.resolve()),
     })

@@ -1,6 +1,5 @@
 /** Tests the routes for queries, health checks and metrics, and the root route that lists the commands and queries of a node. */
 import { describe, expect, test } from 'vitest'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { call, post, shop, startShop } from './fixture.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
@@ -37,8 +36,8 @@ describe('/readyz and /livez', () => {
 
   test('a node that is still starting is alive, and reports why it is not ready', async () => {
     const app = shop({ dataDir: temporaryFolder() })
-    const hold = deferred<void>()
-    const starting = deferred<void>()
+    const hold = Promise.withResolvers<void>()
+    const starting = Promise.withResolvers<void>()
     const slow = withMembers(app, {
       start: async () => {
         starting.resolve()

@@ -4,7 +4,6 @@ import { describe, expect, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
 import type { App } from '../../src/entries/index.ts'
 import { RefusalPacer } from '../../src/edge/admission/refusal-pacer.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { type ShopOptions, type TestResponse, blockEcho, call, post, shop, startShop } from './fixture.ts'
@@ -227,7 +226,7 @@ describe('a browser, whose EventSource stops reconnecting on any status other th
     const app = shop({ dataDir: temporaryFolder() })
     await app.start()
     const server = await plugged(app)
-    const response = deferred<TestResponse>()
+    const response = Promise.withResolvers<TestResponse>()
     await server.register(async (later) => later.addHook('preClose', async () => response.resolve(await getOutcome(url))))
     const url = await server.listen({ host: '127.0.0.1', port: 0 })
     await post(`${url}/commands/echo.any`, 1, { 'idempotency-key': 'k1' })

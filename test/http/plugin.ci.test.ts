@@ -6,7 +6,6 @@ import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import type { AnyCommand, App } from '../../src/entries/index.ts'
 import { closeOnSignals, headrace, type HeadraceOptions } from '../../src/edge/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { timedOut, withTimeout } from '../../src/std/async/timeout.ts'
 import { freePort } from '../support/dev-servers/servers.ts'
 import { call, post, shop } from './fixture.ts'
@@ -211,7 +210,11 @@ test.each(['Fastify', 'NestJS'])(
   'closeOnSignals closes %s without the plugin, even if a client keeps its connection open',
   async (kind) => {
     const server = createFastify()
-    const [requestArrived, mayRespond, ended] = [deferred<void>(), deferred<string>(), deferred<number>()]
+    const [requestArrived, mayRespond, ended] = [
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<string>(),
+      Promise.withResolvers<number>(),
+    ]
     server.get('/slow', () => {
       requestArrived.resolve()
       return mayRespond.promise
@@ -271,7 +274,7 @@ test("the operator port reports the server's maximum header size to load balance
 
 test("a response of the user's server that is read slowly is not truncated when the server closes", async () => {
   const server = createFastify()
-  const [requestArrived, mayRespond] = [deferred<void>(), deferred<void>()]
+  const [requestArrived, mayRespond] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const body = Buffer.alloc(16 * 1024 ** 2)
   server.get('/large', () => {
     requestArrived.resolve()

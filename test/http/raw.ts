@@ -1,6 +1,5 @@
 /** A TCP client that writes arbitrary bytes, to test requests that a well-behaved HTTP client would never send. */
 import { connect, type Socket } from 'node:net'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { afterTest } from '../support/apps.ts'
 import { withDeadline } from '../support/deadline.ts'
 
@@ -34,7 +33,7 @@ export class RawClient {
   async until(pattern: RegExp): Promise<string> {
     while (!pattern.test(this.received)) {
       if (this.socket.destroyed) throw new Error(`The connection ended before ${pattern}; received: ${JSON.stringify(this.received)}`)
-      const woken = deferred<void>()
+      const woken = Promise.withResolvers<void>()
       this.#wake = woken.resolve
       await withDeadline(
         woken,

@@ -8,7 +8,6 @@ import { describe, expect, test } from 'vitest'
 import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { headrace, type HeadraceOptions, type ServeOptions } from '../../src/edge/index.ts'
 import type { IdentifyOptions } from '../../src/entries/index.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { freePort } from '../support/dev-servers/servers.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
 import { freezeFor, useSteppedClock } from '../support/stepped-clock.ts'
@@ -115,7 +114,7 @@ describe('authentication before the body is read', { timeout: 60_000 }, () => {
   })
 
   test('does not lose a completely received command whose client disconnects during the check', async () => {
-    const [requestArrived, gone] = [deferred<void>(), deferred<void>()]
+    const [requestArrived, gone] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const check = async () => {
       requestArrived.resolve()
       await gone.promise

@@ -1,7 +1,6 @@
 /** Wraps a real app so that a test can inject a fault or a delay into one method of its link. */
 import type { App } from '../../src/entries/index.ts'
 import type { Link } from '../../src/link/contract.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 
 export function withLink(app: App, changes: Partial<Link>): App {
   const link = new Proxy(app.link, { get: (target, name) => Reflect.get(name in changes ? changes : target, name) as unknown })
@@ -21,8 +20,8 @@ export function withMembers(app: App, members: Partial<App>): App {
 
 /** Wraps the app so that callers are notified that their command is persisted only after the test has called `releaseNotice`. */
 export function delayPersistNotice(app: App): { wrapped: App; persistRequested: Promise<void>; releaseNotice: () => void } {
-  const requested = deferred<void>()
-  const gate = deferred<void>()
+  const requested = Promise.withResolvers<void>()
+  const gate = Promise.withResolvers<void>()
   const wrapped = withLink(app, {
     take: (message, caller) => {
       const taken = app.link.take(message, {

@@ -4,7 +4,6 @@ import { describe, expect, it, vi } from 'vitest'
 import { kafkaLog } from '../../src/entries/kafka.ts'
 import { SqliteHome } from '../../src/home/sqlite/home.ts'
 import { pause } from '../../src/std/async/backoff.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { serverMissing } from '../support/dev-servers/servers.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
 import { afterTest, errorOf, Gates, collectEvents, stateOf, sendCommand } from '../support/apps.ts'
@@ -155,7 +154,7 @@ describe.skipIf(skipped)(`commands from Kafka${skipped}`, () => {
 
   it('whose validation fails after the app has stopped cause no warning, and are applied at the next start', async () => {
     const scene = await KafkaFixture.open(kafka, { partitions: 1 })
-    const validation = deferred<void>()
+    const validation = Promise.withResolvers<void>()
     const check = vi.fn(() => validation.promise)
     const app = await scene.start({ check })
     await scene.send(steps(0, 1))

@@ -18,7 +18,6 @@ import {
   type Transact,
 } from '../../src/components/queue/index.ts'
 import { pause } from '../../src/std/async/backoff.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { createCoordinator } from '../../src/components/transaction/index.ts'
 import { type CompiledPage, compile, run } from '../docs/run.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
@@ -154,7 +153,7 @@ describe.skipIf(skipped !== '')(`the outbox relay on Kafka${skipped}`, () => {
   it.each(['open', 'publish'])('publishes nothing twice when a relay is replaced while it is frozen before %s', async (frozenStep) => {
     const scene = await KafkaFixture.open(kafka)
     const outbox = outboxOf(scene)
-    const thawed = deferred<void>()
+    const thawed = Promise.withResolvers<void>()
     let frozen: Promise<void> | undefined
     await outbox.add(numbered(0, 30))
     outbox.start({

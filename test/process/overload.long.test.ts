@@ -5,7 +5,6 @@
 import { fileURLToPath } from 'node:url'
 import { expect, test } from 'vitest'
 import { postgres } from '../../src/entries/postgres.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { serverMissing } from '../support/dev-servers/servers.ts'
 import { type Node, post, startNode } from '../cli/headrace.ts'
 import { skipSuffix } from '../crash/disk.ts'
@@ -50,7 +49,7 @@ test.skipIf(missing !== null)(name, { timeout: 600_000 }, async ({ onTestFinishe
   onTestFinished(() => {
     over = true
   })
-  const overloaded = deferred<void>()
+  const overloaded = Promise.withResolvers<void>()
   let ofGreedy = 0
   const greedy = Array.from({ length: greedyAtOnce }, async () => {
     while (!over) {

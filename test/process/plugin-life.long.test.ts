@@ -7,7 +7,6 @@ import { join } from 'node:path'
 import { fastify as createFastify, type FastifyInstance } from 'fastify'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
 import { headrace } from '../../src/edge/index.ts'
-import { deferred } from '../../src/std/async/deferred.ts'
 import { get, post, temporaryFolder } from '../cli/headrace.ts'
 import { useSteppedClock } from '../support/stepped-clock.ts'
 
@@ -114,7 +113,7 @@ describe('an app file that fails to load after the plugin has been registered', 
   })
 
   test('makes listen() reject if the server is not listening yet', async () => {
-    const failed = deferred<void>()
+    const failed = Promise.withResolvers<void>()
     const stream = { write: () => failed.resolve() }
     const server = createFastify({ pluginTimeout: 1_500, logger: { level: 'error', stream } })
     const { fail } = await registered(server as unknown as FastifyInstance)

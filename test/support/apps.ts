@@ -14,7 +14,6 @@ import { type DiagnosticEvents, type DiagnosticName, listen } from '../../src/st
 import { sqlite } from '../../src/entries/sqlite.ts'
 import { type App, type AppOptions, accept, command, defineApp, HeadraceError, type OnDeadLetter, reject } from '../../src/entries/index.ts'
 import type { OutcomeState, Settled } from '../../src/link/contract.ts'
-import { type Deferred, deferred } from '../../src/std/async/deferred.ts'
 import { withDeadline } from './deadline.ts'
 
 /** Registers a cleanup function that runs after the current test. Cleanup functions run in reverse order of registration. */
@@ -56,7 +55,7 @@ export function nextEvent<Name extends DiagnosticName>(
   name: Name,
   matches: (event: DiagnosticEvents[Name]) => boolean = () => true,
 ): Promise<DiagnosticEvents[Name]> {
-  const seen = deferred<DiagnosticEvents[Name]>()
+  const seen = Promise.withResolvers<DiagnosticEvents[Name]>()
   const stop = listen(name, (event) => {
     if (isFromFinishedTest() || !matches(event)) return
     stop()
@@ -102,8 +101,8 @@ export function sendCommand(
   } = {},
 ): TestReceipt {
   const { id = randomUUID() as string, tenant = 'default', suspect = false, prompt = false, patient = false, again = suspect } = options
-  const outcome = deferred<Settled>()
-  const persisted = deferred<void>()
+  const outcome = Promise.withResolvers<Settled>()
+  const persisted = Promise.withResolvers<void>()
   for (const { promise } of [outcome, persisted]) promise.catch(() => undefined)
   const address = { command: name, tenant, id }
   const message = { ...address, caller: '', input: JSON.stringify(input), patient, prompt, again, suspect }
@@ -157,8 +156,8 @@ export function rowsOf<R = Record<string, unknown>>(file: string, text: string):
 
 /** Named gates at which a handler waits until the test opens the gate. */
 export class Gates {
-  readonly #open = new Map<string, Deferred<void>>()
-  readonly #reached = new Map<string, Deferred<void>>()
+  readonly #open = new Map<string, PromiseWithResolvers<void>>()
+  readonly #reached = new Map<string, PromiseWithResolvers<void>>()
 
   async pass(name: string): Promise<void> {
     this.#deferredFor(this.#reached, name).resolve()
@@ -174,8 +173,8 @@ export class Gates {
     return withDeadline(this.#deferredFor(this.#reached, name), () => `no handler has reached the gate '${name}'`)
   }
 
-  #deferredFor(map: Map<string, Deferred<void>>, name: string): Deferred<void> {
-    const known = map.get(name) ?? deferred<void>()
+  #deferredFor(map: Map<string, PromiseWithResolvers<void>>, name: string): PromiseWithResolvers<void> {
+    const known = map.get(name) ?? Promise.withResolvers<void>()
     map.set(name, known)
     return known
   }

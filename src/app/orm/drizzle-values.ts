@@ -8,10 +8,10 @@
  * Times and numbers skip Drizzle's conversions to text, so that they keep their microseconds and the row cache can
  * predict them.
  */
+import { isDate } from 'node:util/types'
 import { isSQLWrapper } from 'drizzle-orm'
 import type { SqlValue } from '../../databases/contract.ts'
 import type { OrmEngine } from '../../databases/orm-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { microsecondsOf, withMicroseconds } from '../../std/precise-dates.ts'
 import { parserOf, postgresTextOf } from '../../std/text/postgres-text.ts'
 

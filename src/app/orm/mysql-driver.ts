@@ -1,6 +1,6 @@
 /** Runs an ORM's statement as the `mysql2` driver would with its default options. */
+import { isDate } from 'node:util/types'
 import type { MysqlOrmResult } from '../../databases/orm-contract.ts'
-import { isDate } from '../../std/date.ts'
 import type { OrmSession } from './session.ts'
 
 export interface MysqlConversionOptions {

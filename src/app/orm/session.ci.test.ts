@@ -9,7 +9,6 @@ import { mysql } from '../../entries/mysql.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { createTestApp } from '../../entries/testing.ts'
 import { accept, command, type Database, defineApp } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { blogSql } from '../../../test/support/orm/blog-tables.ts'
 import { ormEngines, type Shop, startShop, type Untyped } from '../../../test/support/orm/shop.ts'
 
@@ -115,7 +114,7 @@ for (const { engine, title, isMissing } of ormEngines) {
       ['a lock', (database) => database.selectIn('author', 'name', ['outside'])],
     ])('fails the command if a rollback would undo %s from outside of the transaction', async (_, outside) => {
       const { code, message } = await shop.submit(async (database) => {
-        const [begun, written] = [deferred<void>(), deferred<unknown>()]
+        const [begun, written] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
         const failing = orm(database)
           .transaction()
           .execute(async () => {
@@ -139,7 +138,7 @@ for (const { engine, title, isMissing } of ormEngines) {
       ['a read without a lock', (database) => database.selectIn('author', 'name', ['inside'], { lock: false })],
     ])('fails the command if %s has seen a write that is then rolled back', async (_, outside) => {
       const { code, message } = await shop.submit(async (database) => {
-        const [written, read] = [deferred<void>(), deferred<unknown>()]
+        const [written, read] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
         const failing = orm(database)
           .transaction()
           .execute(async (trx) => {

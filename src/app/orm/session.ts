@@ -161,8 +161,6 @@ export function binderOf<Client>(
         'app-invalid',
         'An ORM client needs the database that the handler or the query receives, as in run: ({ databases }) => orm(databases.shop).',
       )
-    const client = clients.get(database) ?? create(new OrmSession(engine, database), () => clients.delete(database))
-    clients.set(database, client)
-    return client
+    return clients.getOrInsertComputed(database, () => create(new OrmSession(engine, database), () => clients.delete(database)))
   }
 }

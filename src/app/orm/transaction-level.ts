@@ -4,14 +4,13 @@
  */
 import type { ReadDatabase } from '../../databases/contract.ts'
 import { ormTopLevels } from '../../databases/orm-contract.ts'
-import { deferred } from '../../std/async/deferred.ts'
 
 export class TransactionLevel {
   readonly depth: number
   inner: TransactionLevel | null = null
   isOpen = true
   readonly #outer: TransactionLevel | null
-  readonly #end = deferred<void>()
+  readonly #end = Promise.withResolvers<void>()
 
   constructor(outer: TransactionLevel | null) {
     this.#outer = outer

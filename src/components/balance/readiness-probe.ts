@@ -38,9 +38,7 @@ export class ReadinessProbe {
   /** Concurrent calls for one node share a request. Never rejects. */
   isReady(target: Target): Promise<boolean> {
     const address = formatAddress(target.check ?? target)
-    const probe = this.#inFlight.get(address) ?? this.#send(address).finally(() => this.#inFlight.delete(address))
-    this.#inFlight.set(address, probe)
-    return probe
+    return this.#inFlight.getOrInsertComputed(address, () => this.#send(address).finally(() => this.#inFlight.delete(address)))
   }
 
   #send(address: string): Promise<boolean> {

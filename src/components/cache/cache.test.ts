@@ -1,7 +1,6 @@
 import { runInNewContext } from 'node:vm'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { repeatCount } from '../../../test/support/tiers.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
 import { testSeed } from '../../../test/support/random-seed.ts'
 import { assertNoStaleReads } from '../../../test/support/cache/coherence-harness.ts'
@@ -30,12 +29,12 @@ function gate<T>(): {
   readonly fail: (error: unknown, call?: number) => void
   readonly floors: number[]
 } {
-  const pendingLoads: ReturnType<typeof deferred<T>>[] = []
+  const pendingLoads: ReturnType<typeof Promise.withResolvers<T>>[] = []
   const floors: number[] = []
   return {
     load: ({ floor }) => {
       floors.push(floor)
-      const pendingLoad = deferred<T>()
+      const pendingLoad = Promise.withResolvers<T>()
       pendingLoads.push(pendingLoad)
       return pendingLoad.promise
     },
@@ -678,7 +677,7 @@ describe('timeouts', () => {
 
   it('abort a load that never returns, and allow a new load of its key', async () => {
     const cache = cacheOf({ now: () => performance.now(), loadTimeoutMs: 20 })
-    const seen = deferred<unknown>()
+    const seen = Promise.withResolvers<unknown>()
     const never = cache.get('a', ({ signal }) => {
       signal.addEventListener('abort', () => seen.resolve(signal.reason))
       return new Promise<string>(() => {})
@@ -862,8 +861,8 @@ describe('getMany', () => {
   it('passes the version floors to the load, and does not cache a value below its floor', async () => {
     const cache = cacheOf()
     await cache.invalidate('a', 4)
-    const begun = deferred<ReadonlyMap<string, number>>()
-    const go = deferred<void>()
+    const begun = Promise.withResolvers<ReadonlyMap<string, number>>()
+    const go = Promise.withResolvers<void>()
     const getting = cache.getMany(['a', 'b'], async (keys, { floors }) => {
       begun.resolve(floors)
       await go.promise

@@ -8,7 +8,7 @@ import { CacheCore } from './core.ts'
 import type { HotKey } from './hot-keys.ts'
 import { checkNamespace, type CacheOptions, type NamespaceOptions, namespaceNames } from './options.ts'
 import { Namespace } from './namespace.ts'
-import type { CacheStats } from './stats.ts'
+import type { CacheStats } from './stats-contract.ts'
 import { Tiers } from './tiers.ts'
 
 const mainNamespace = 'main'

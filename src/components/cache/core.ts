@@ -7,7 +7,7 @@ import { type Entry, toIntegerMs } from './l1/entry.ts'
 import { HotKeys } from './hot-keys.ts'
 import { type CacheOptions, type Limits, resolveLimits } from './options.ts'
 import { S3Fifo } from './l1/s3-fifo.ts'
-import { newStats } from './stats.ts'
+import { newStats } from './stats-contract.ts'
 
 export class CacheCore {
   readonly name: string

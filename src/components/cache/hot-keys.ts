@@ -32,11 +32,7 @@ export class HotKeys {
   }
 
   record(namespace: string, key: string): void {
-    let indexes = this.#indexes.get(namespace)
-    if (indexes === undefined) {
-      indexes = new Map()
-      this.#indexes.set(namespace, indexes)
-    }
+    const indexes = this.#indexes.getOrInsertComputed(namespace, () => new Map())
     const index = indexes.get(key) ?? this.#track(indexes, namespace, key)
     this.#counts[index] = (this.#counts[index] as number) + 1
     if (++this.#total >= halveAfter) this.#halve()

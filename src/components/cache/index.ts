@@ -5,5 +5,5 @@ export { type Cached, cached, type Load, type LoadContext, type LoadMany, type L
 export type { Namespace } from './namespace.ts'
 export type { About, CacheOptions, GetOptions, NamespaceOptions, SetOptions } from './options.ts'
 export { json, type Serializer } from './l2/codec.ts'
-export type { CacheStats } from './stats.ts'
+export type { CacheStats } from './stats-contract.ts'
 export type { WarmOptions, WarmProgress, WarmReport } from './warm-up.ts'

@@ -1,6 +1,5 @@
 /** Tests a cache whose shared store responds late or not at all. */
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { deferred } from '../../std/async/deferred.ts'
 import { type Server, serverMissing, startRedis } from '../../../test/support/dev-servers/servers.ts'
 import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import type { CacheStore } from './contract.ts'
@@ -76,7 +75,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     await expect.poll(() => open, soon).toBe(0)
     waits = 0
     await loading(other, 'late')
-    const mayReply = deferred<void>()
+    const mayReply = Promise.withResolvers<void>()
     late = mayReply.promise
     const hasty = node(counted, { storeTimeoutMs: 100, l1: false })
     await expect.poll(() => hasty.get('late', () => 1).then(() => waits), soon).toBeGreaterThan(0)
@@ -135,7 +134,7 @@ describe.skipIf(missing !== null)(`a cache on a slow store${missing === null ? '
     const writer = node(undefined, { bus: bus() })
     await writer.ready()
     await writer.set('k', 'old')
-    const [requested, mayReply] = [deferred<void>(), deferred<void>()]
+    const [requested, mayReply] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     let marks = 0
     const readersBus = bus()
     const reader = node(

@@ -4,7 +4,6 @@ import { repeatCount } from '../../../test/support/tiers.ts'
 import { redisCache } from './redis/store.ts'
 import { redisCacheBus } from './redis/bus.ts'
 import type { CacheStore } from './contract.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
 import { testSeed } from '../../../test/support/random-seed.ts'
 import { type Server, serverMissing, startRedis } from '../../../test/support/dev-servers/servers.ts'
@@ -188,7 +187,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
       await one.get('a', () => 'old')
       await new Promise((resolve) => setTimeout(resolve, 80))
       const other = await node(options)
-      const go = deferred<void>()
+      const go = Promise.withResolvers<void>()
       const load = vi.fn(async () => {
         await go.promise
         return cached('new', { ttlMs: 60_000 })
@@ -209,8 +208,8 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
       for (let round = 0; round < repeatCount({ some: 20, all: 200 }); round++) {
         const key = `key-${round}`
         let truth = 'old'
-        const read = deferred<void>()
-        const go = deferred<void>()
+        const read = Promise.withResolvers<void>()
+        const go = Promise.withResolvers<void>()
         const before = reader.get(key, async () => {
           const value = truth
           read.resolve()
@@ -241,7 +240,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
         const key = `at ${version}`
         const reader = await node()
         await reader.set(key, 'old')
-        const go = deferred<void>()
+        const go = Promise.withResolvers<void>()
         const writer = await node({ store: watched('change', () => go.promise), storeTimeoutMs: 10_000 })
         const invalidating = writer.invalidate(key, version)
         // These round trips take long enough for a bus message to arrive, if the writer had already sent one.
@@ -259,8 +258,8 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
 
     it('by `clear()` empty all nodes and the store, and prevent earlier loads from refilling them', async () => {
       const [one, other] = [await node(), await node()]
-      const go = deferred<string>()
-      const begun = deferred<void>()
+      const go = Promise.withResolvers<string>()
+      const begun = Promise.withResolvers<void>()
       for (const cache of [one, other, one.namespace('users')]) await cache.get('a', () => 'old')
       const slow = other.get('slow', () => {
         begun.resolve()
@@ -298,8 +297,8 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
         await expect.poll(() => other.get('post', () => 'unasked')).toBe('old')
         await other.invalidateTag('author:7')
         expect(await one.get('post', post('new'))).toBe('new')
-        const go = deferred<void>()
-        const begun = deferred<void>()
+        const go = Promise.withResolvers<void>()
+        const begun = Promise.withResolvers<void>()
         const slow = one.get('slow', async () => {
           begun.resolve()
           await go.promise
@@ -366,8 +365,8 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
       for (let round = 0; round < 50; round++) {
         const key = `key-${round}`
         let truth = 'old'
-        const read = deferred<void>()
-        const go = deferred<void>()
+        const read = Promise.withResolvers<void>()
+        const go = Promise.withResolvers<void>()
         const load = async (): Promise<string> => {
           const value = truth
           read.resolve()
@@ -386,7 +385,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
     })
 
     it('of a tag with a version take effect locally at once, even if the node has never seen the tag', async () => {
-      const mayChange = deferred<void>()
+      const mayChange = Promise.withResolvers<void>()
       const [one, other] = [await node({ store: watched('change', () => mayChange.promise) }), await node()]
       await other.set('price', 'old', { tags: ['shop'] })
       const invalidating = one.invalidateTag('shop', 7)
@@ -437,7 +436,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
 
     it('that follow an in-flight `set` take effect locally at once, and on every node when they resolve', async () => {
       for (const version of [undefined, 7]) {
-        const [requested, mayStore] = [deferred<void>(), deferred<void>()]
+        const [requested, mayStore] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
         const fill = async (): Promise<void> => {
           requested.resolve()
           await mayStore.promise
@@ -471,7 +470,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
         (cache: Cache) => cache.invalidateTag('shop', 7),
       ]
       for (const change of changes) {
-        const [requested, mayStore] = [deferred<void>(), deferred<void>()]
+        const [requested, mayStore] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
         const fill = async (): Promise<void> => {
           requested.resolve()
           await mayStore.promise
@@ -512,7 +511,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
     })
 
     it('reach a `get` without L1 that starts while another `get` is checking the tags of the old value', async () => {
-      const [requested, mayReply] = [deferred<void>(), deferred<void>()]
+      const [requested, mayReply] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
       let slow = false
       const marks = async (tag: string): Promise<void> => {
         if (!slow || !tag.endsWith('shop')) return
@@ -541,7 +540,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
         [false, false],
         [false, true],
       ]) {
-        const [begun, go] = [deferred<void>(), deferred<void>()]
+        const [begun, go] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
         const pass = async (): Promise<void> => {
           begun.resolve()
           await go.promise
@@ -600,7 +599,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
       const cache = await node({ bus: undefined as never, now: () => now, loadsMax: 1, staleIfErrorMs: 60_000 })
       await cache.get('a', () => 'old')
       now += 1_000
-      const slow = deferred<string>()
+      const slow = Promise.withResolvers<string>()
       const loading = cache.get('b', () => slow.promise)
       const results = Promise.allSettled([cache.get('a', () => 'new'), cache.get('a', () => 'new', { staleIfErrorMs: 0 })])
       slow.resolve('b')
@@ -648,7 +647,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
 
     it.each([undefined, 5])('reach a `get` without L1 that joins a load whose result is not cached: version %s', async (version) => {
       const [reader, writer] = [storeOnly({ negativeTtlMs: 0 }), storeOnly()]
-      const [began, read] = [deferred<void>(), deferred<null>()]
+      const [began, read] = [Promise.withResolvers<void>(), Promise.withResolvers<null>()]
       let load = (): Promise<string | null> => {
         began.resolve()
         return read.promise
@@ -776,7 +775,7 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
 
     it('does not let a caller join a load that is already in flight', async () => {
       const [writer, reader] = [await node(), await cutOff({})]
-      const [begun, go] = [deferred<void>(), deferred<string>()]
+      const [begun, go] = [Promise.withResolvers<void>(), Promise.withResolvers<string>()]
       const slow = (): Promise<string> => {
         begun.resolve()
         return go.promise
@@ -801,8 +800,8 @@ describe.skipIf(missing !== null)(`a cache that is shared by several nodes${miss
     it('after a flush, loads that started earlier are not cached, and L1 is emptied', async () => {
       const [one, other] = [await node(), await node()]
       await one.get('a', () => 'kept in L1')
-      const read = deferred<void>()
-      const go = deferred<void>()
+      const read = Promise.withResolvers<void>()
+      const go = Promise.withResolvers<void>()
       const before = one.get('b', async () => {
         read.resolve()
         await go.promise

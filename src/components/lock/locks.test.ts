@@ -1,6 +1,5 @@
 import { inspect } from 'node:util'
 import { describe, expect, it, vi } from 'vitest'
-import { deferred } from '../../std/async/deferred.ts'
 import { type DiagnosticEvents, listen } from '../../std/diagnostics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { bufferedResponse, blockEventLoop } from '../../../test/support/process-pause.ts'
@@ -474,7 +473,7 @@ describe('holding a lock', () => {
 
   it('rejects `extend` if the lease was lost before the response arrived', async () => {
     const { clock, open } = world()
-    const mayReply = deferred<void>()
+    const mayReply = Promise.withResolvers<void>()
     const locks = open({}, (engine) => ({
       ...engine,
       extend: (...args) => engine.extend(...args).then((result) => mayReply.promise.then(() => result)),
@@ -811,7 +810,7 @@ describe('waiting for a lock', () => {
 
   it('repeats the request if the engine reports lost notifications while the response is in flight', async () => {
     const { store, open } = world()
-    const mayReply = deferred<void>()
+    const mayReply = Promise.withResolvers<void>()
     let events: LockEvents | undefined
     const locks = open({}, (engine) => ({
       ...engine,
@@ -953,7 +952,7 @@ describe('closing', () => {
   })
 
   it('waits for a release that is in flight, in every call of `close()`', async () => {
-    const arrives = deferred<void>()
+    const arrives = Promise.withResolvers<void>()
     const locks = world().open({}, (engine) => ({ ...engine, release: (key, id) => arrives.promise.then(() => engine.release(key, id)) }))
     const released = (await locks.acquire('k')).release()
     let closed = 0
@@ -1015,7 +1014,7 @@ describe('acquiring a key that the caller already holds', () => {
 
   it('reports a lost lease to a nested callback that outlives the outer lease', async () => {
     const locks = createLocks(memoryLocks())
-    const work = deferred<void>()
+    const work = Promise.withResolvers<void>()
     let inner: Promise<unknown> = work.promise
     await locks.using('k', async () => {
       inner = codeOf(locks.using('k', () => work.promise, { reentrant: true }))

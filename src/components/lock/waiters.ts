@@ -25,7 +25,6 @@
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { LockAnswer, LockEngine, LockRequest } from './contract.ts'
 import { backoffMs } from '../../std/async/backoff.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { InFlightMap } from '../../std/collections/in-flight-map.ts'
 import { detach } from '../../std/async/detach.ts'
 import { isRetryable } from '../../std/async/retry.ts'
@@ -57,7 +56,7 @@ const concurrentRequestsMax = 64
 
 interface Waiter {
   readonly request: LockRequest
-  readonly done: Deferred<Grant>
+  readonly done: PromiseWithResolvers<Grant>
   readonly deadline: number
   settled: boolean
   isRequesting: boolean
@@ -164,7 +163,7 @@ export class Waiters {
     }
     const waiter: Waiter = {
       request,
-      done: deferred<Grant>(),
+      done: Promise.withResolvers<Grant>(),
       deadline: now + request.waitMs,
       settled: false,
       isRequesting: false,
@@ -286,17 +285,13 @@ export class Waiters {
 
   #markQueued(waiter: Waiter, endsInMs: number): void {
     const { key } = waiter.request
-    let queue = this.#keys.get(key)
-    if (queue === undefined) {
-      queue = {
-        waiters: new Set(),
-        pollTimer: null,
-        pollAt: 0,
-        repeatedAllAt: this.#clock.now(),
-        mark: { token: -1, at: Number.NEGATIVE_INFINITY },
-      }
-      this.#keys.set(key, queue)
-    }
+    const queue = this.#keys.getOrInsertComputed(key, () => ({
+      waiters: new Set(),
+      pollTimer: null,
+      pollAt: 0,
+      repeatedAllAt: this.#clock.now(),
+      mark: { token: -1, at: Number.NEGATIVE_INFINITY },
+    }))
     if (!waiter.queued) {
       waiter.queued = true
       this.#waiting += 1

@@ -14,9 +14,7 @@ export class DepthPoller {
 
   /** Scrapes that arrive while a query for the topic is still pending share its result. */
   poll(topic: string, count: () => Promise<readonly GroupCounts[]>): Promise<readonly GroupCounts[]> {
-    const pending = this.#polls.get(topic) ?? this.#semaphore.use(count).finally(() => this.#polls.delete(topic))
-    this.#polls.set(topic, pending)
-    return pending
+    return this.#polls.getOrInsertComputed(topic, () => this.#semaphore.use(count).finally(() => this.#polls.delete(topic)))
   }
 }
 

@@ -8,7 +8,6 @@ import { join } from 'node:path'
 import { afterAll, expect, test } from 'vitest'
 import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { injectAtEveryStep, type Scenario, type Fault } from '../../../test/support/every-step.ts'
 import { addToOutbox, createInbox, createQueue, inboxSchema, outboxSchema, type Queue, startOutboxRelay } from './index.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
@@ -43,7 +42,7 @@ async function newTopic() {
  * that will never run.
  */
 function closable(queue: Queue) {
-  const closed = deferred<void>()
+  const closed = Promise.withResolvers<void>()
   return { closed: closed.promise, close: () => queue.close().finally(closed.resolve) }
 }
 
@@ -98,7 +97,7 @@ const handling = (key: string, hasInbox: boolean): Scenario => ({
     )
     return {
       async call() {
-        const both = deferred<void>()
+        const both = Promise.withResolvers<void>()
         await queue.consumer.run(
           name,
           async (delivery) => {

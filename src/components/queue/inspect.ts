@@ -9,7 +9,6 @@ import type { AttentionAction, AttentionItem, AttentionResult, AttentionSource, 
 import { Semaphore } from '../../std/async/semaphore.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { digestOfNames, fieldsOfRef, locationOf, offerAttention, payloadOf, refOf, resultOf } from '../../std/attention-sources.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { type DeadMessage, partitionName, type QueueEngine, type QueueMessage, type QueueTopic } from './contract.ts'
@@ -201,7 +200,7 @@ async function actOnDeadMessages(
   refs: readonly string[],
 ): Promise<AttentionResult[]> {
   const results: AttentionResult[] = []
-  for (const [group, ofGroup] of groupBy(refs, (ref) => fieldsOfRef(scope, ref)?.[0])) {
+  for (const [group, ofGroup] of Map.groupBy(refs, (ref) => fieldsOfRef(scope, ref)?.[0])) {
     try {
       // On RabbitMQ, a process knows only the groups that it has declared. Another process may know this group.
       if (group !== undefined && (await topic.groups()).includes(group))

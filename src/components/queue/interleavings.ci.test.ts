@@ -9,7 +9,6 @@ import { afterAll, afterEach, describe, expect, it, vi } from 'vitest'
 import { sqliteTransactions } from '../../databases/sqlite/transactions.ts'
 import { FencedError } from '../lock/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { type QueueEngine, type QueueLease, type QueueTopic, sharedPartition } from './contract.ts'
@@ -98,7 +97,7 @@ describe('a publisher', () => {
   it('rejects and publishes nothing if its signal aborts while the topic is being opened', async () => {
     const { name, depth } = await staged()
     const engine = sqliteQueue({ file })
-    const [opening, gate] = [engine.open(name), deferred<void>()]
+    const [opening, gate] = [engine.open(name), Promise.withResolvers<void>()]
     engine.open = () => gate.promise.then(() => opening)
     const queue = queueOf({ engine })
     const caller = new AbortController()
@@ -140,7 +139,7 @@ describe('a handler that keeps running after the lease of its partition is lost'
     // consumer may therefore lose additional leases.
     const leases: QueueLease[] = []
     const { queue, name } = await staged(eachLease((lease) => leases.push(lease)))
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     const begun: unknown[] = []
     let firstSignal: AbortSignal | undefined
     const handler = ({ value, signal }: Delivery): unknown => {
@@ -173,7 +172,7 @@ describe('close()', () => {
   it('leaves no timer behind for a handler that hangs, or for a handler that fails during the close', async () => {
     const { queue, name } = await staged()
     const left = longTimers(25_000)
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     let begun = 0
     const handler = (): Promise<void> => (++begun === 1 ? never : gate.promise)
     await queue.consumer.run(name, handler, { ...fast, retryBaseMs: 60_000, retryMaxMs: 60_000, drainTimeoutMs: 30 })
@@ -188,7 +187,7 @@ describe('close()', () => {
 
   it('lets the other handlers finish when one handler can no longer publish', async () => {
     const { queue, name, depth } = await staged()
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     let begun = 0
     const handler = async ({ key }: Delivery): Promise<void> => {
       begun += 1
@@ -205,7 +204,7 @@ describe('close()', () => {
   })
 
   it('rejects a consumer and a schedule that are still starting', async () => {
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     const { queue, name } = await staged((topic) => {
       topic.groups = () => gate.promise.then(() => ['default'])
     })
@@ -218,7 +217,7 @@ describe('close()', () => {
   })
 
   it('releases a lease that is granted late, after the request for another lease has failed', async () => {
-    const [failed, gate] = [deferred<void>(), deferred<void>()]
+    const [failed, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const slowly = (topic: QueueTopic): void => {
       const lease = topic.lease.bind(topic)
       topic.lease = async (request) => {
@@ -277,7 +276,7 @@ describe('a consumer', () => {
   })
 
   it('starts no handler if it is closed while a crashed attempt is being recorded', async () => {
-    const [recording, gate] = [deferred<void>(), deferred<void>()]
+    const [recording, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const { queue, name } = await staged(
       eachLease((lease) => {
         const take = lease.take.bind(lease)
@@ -326,7 +325,7 @@ describe('a consumer', () => {
   })
 
   it('enforces its rate limit before the engine has reported the number of consumers', async () => {
-    const gate = deferred<number>()
+    const gate = Promise.withResolvers<number>()
     const { queue, name } = await staged((topic) => {
       topic.consumers = () => gate.promise
     })
@@ -374,7 +373,7 @@ describe('slow handlers', () => {
 
   it('do not prevent a partition handover forever, even if new handlers start each time it is postponed', async () => {
     let [now, isGone] = [0, false]
-    let call = { ...deferred<void>(), endsAt: 3_000 }
+    let call = { ...Promise.withResolvers<void>(), endsAt: 3_000 }
     const stop = (): void => {
       isGone = true
     }
@@ -383,7 +382,7 @@ describe('slow handlers', () => {
     for (; now < 20_000 && !isGone; now += 500) {
       if (now >= call.endsAt && !handover.isDraining) {
         call.resolve()
-        call = { ...deferred<void>(), endsAt: now + 3_000 }
+        call = { ...Promise.withResolvers<void>(), endsAt: now + 3_000 }
         await new Promise(setImmediate)
       }
       handover.review(true, now)
@@ -405,7 +404,7 @@ describe('slow handlers', () => {
     }
     const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
     const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
-    let [gate, begun] = [deferred<void>(), 0]
+    let [gate, begun] = [Promise.withResolvers<void>(), 0]
     const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, longLease)
     // There are two partitions, so by the third round the same partition has had its handover postponed before.
     for (const visit of [1, 2, 3]) {
@@ -417,7 +416,7 @@ describe('slow handlers', () => {
       await expect.poll(() => consumption.stats().handled, soon).toBe(4 * visit - 2)
       await waitForPolls(1)
       gate.resolve()
-      gate = deferred<void>()
+      gate = Promise.withResolvers<void>()
       await expect.poll(() => consumption.stats().handled, soon).toBe(4 * visit)
     }
   })
@@ -462,7 +461,7 @@ describe('slow handlers', () => {
         { partitions: 2, onError: () => {} },
       )
       const keys = (partition: number): string[] => [...'abcdefghijklmnop'].filter((key) => partitionOf(key, 2) === partition)
-      const gate = deferred<void>()
+      const gate = Promise.withResolvers<void>()
       let begun = 0
       const consumption = await queue.consumer.run(name, ({ value }) => value === 0 && ++begun && gate.promise, longLease)
       const publish = (n: number) => Promise.all([0, 1].map((each) => queue.producer.publish(name, n, { key: keys(each)[n] ?? '' })))
@@ -480,7 +479,7 @@ describe('slow handlers', () => {
   it.for(['busy', 'paused'])('leave keyless messages to other consumers when their consumer is %s', async (why) => {
     hurry(20)
     const { queue, name } = await staged()
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     let begun = 0
     const first = await queue.consumer.run(name, () => ++begun && gate.promise, { ...longLease, concurrency: 1 })
     await queue.producer.publish(name, 'long', { key: 'a' })
@@ -568,7 +567,7 @@ describe('a message whose consumer crashed', () => {
         lease.putBack = (message, ...rest) => putBack(message, ...rest).then(() => void back.push(message.body))
       })(topic)
     })
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     await Promise.all([0, 1, 2].map((value) => queue.producer.publish(name, value)))
     const consumption = await queue.consumer.run(name, () => gate.promise, { ...fast, concurrency: 1, prefetch: 4 })
     await expect.poll(() => back, soon).toContain('2')
@@ -634,7 +633,7 @@ describe('the status of a message', () => {
   })
 
   it.for(['done', 'dead'])('becomes %s only when the message id can be reused', async (state) => {
-    const [isCalled, gate] = [deferred<void>(), deferred<void>()]
+    const [isCalled, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const held =
       <A extends unknown[]>(call: (...args: A) => Promise<void>) =>
       async (...args: A) => {
@@ -719,7 +718,7 @@ describe('a schedule', () => {
   })
 
   it('uses the definition of the later call, even if the earlier call finishes last', async () => {
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     const due: string[] = []
     const { queue, name } = await staged((topic) => {
       topic.appendDue = async (_name, _at, { body }) => (due.push(body) === 1 ? gate.promise : undefined)

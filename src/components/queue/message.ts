@@ -5,8 +5,8 @@
  * …), `traceparent` from W3C Trace Context, and the user's custom headers. See https://github.com/cloudevents/spec
  */
 import { randomFillSync } from 'node:crypto'
+import { isDate } from 'node:util/types'
 import { checkNames } from '../../std/options/bounds.ts'
-import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { parseJson } from '../../std/json/parse-json.ts'
 import {

@@ -9,7 +9,6 @@ import { pause } from '../../std/async/backoff.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { type QueueTopic, sharedPartition, type TopicOptions } from './contract.ts'
 import { sqliteQueue } from './sqlite/engine.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { createRandom } from '../../std/random.ts'
 import { testSeed as seed } from '../../../test/support/random-seed.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
@@ -33,7 +32,7 @@ function queueOf(options: Partial<QueueOptions> = {}): Queue {
 class Seen<T = Delivery> {
   readonly all: T[] = []
   #count = 0
-  #waiting: { readonly count: number; readonly reached: Deferred<void> }[] = []
+  #waiting: { readonly count: number; readonly reached: PromiseWithResolvers<void> }[] = []
 
   add(one: T): void {
     this.all.push(one)
@@ -42,7 +41,7 @@ class Seen<T = Delivery> {
   }
 
   async reaches(count: number): Promise<T[]> {
-    const reached = deferred<void>()
+    const reached = Promise.withResolvers<void>()
     this.#waiting.push({ count, reached })
     if (this.#count >= count) reached.resolve()
     expect(await withTimeout(reached.promise, deadlineMs), `only ${this.#count} of ${count} messages arrived`).not.toBe(timedOut)
@@ -73,7 +72,7 @@ describe('publishing and consuming', () => {
       const queue = queueOf()
       const topic = topicName()
       await queue.declare(topic)
-      const gate = deferred<void>()
+      const gate = Promise.withResolvers<void>()
       const seen = new Seen()
       const handler = (delivery: Delivery): Promise<void> => {
         seen.add(delivery)
@@ -93,7 +92,7 @@ describe('publishing and consuming', () => {
   it('waits on close until a scheduled message is recorded, so that the next process does not publish it again', async () => {
     const engine = sqliteQueue({ file })
     const steps: string[] = []
-    const appending = deferred<void>()
+    const appending = Promise.withResolvers<void>()
     const declare = async (options: TopicOptions): Promise<QueueTopic> => {
       const topic = await engine.declare(options)
       const appendDue: QueueTopic['appendDue'] = async (...due) => {
@@ -364,7 +363,7 @@ describe('on failures, a consumer', () => {
       }
       return topic
     }
-    const aborted = deferred<void>()
+    const aborted = Promise.withResolvers<void>()
     const queue = queueOf({
       engine,
       onError: () => {
@@ -404,7 +403,7 @@ describe('on failures, a consumer', () => {
     const topic = topicName()
     await queue.declare(topic)
     let begun = false
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     const seen = new Seen<unknown>()
     const handler = async ({ value }: Delivery): Promise<void> => {
       const isLong = value === 'long' && !begun
@@ -440,7 +439,7 @@ describe('on failures, a consumer', () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
-    const [begun, gate] = [deferred<void>(), deferred<void>()]
+    const [begun, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const slow = async (): Promise<void> => {
       begun.resolve()
       await gate.promise
@@ -461,7 +460,7 @@ describe('on failures, a consumer', () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
-    const [begun, closing] = [deferred<void>(), deferred<void>()]
+    const [begun, closing] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const handler = async (): Promise<void> => {
       begun.resolve()
       await closing.promise
@@ -500,7 +499,7 @@ describe('on failures, a consumer', () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
-    const aborted = deferred<string>()
+    const aborted = Promise.withResolvers<string>()
     await queue.consumer.run(
       topic,
       ({ signal }) => new Promise(() => signal.addEventListener('abort', () => aborted.resolve((signal.reason as HeadraceError).code))),
@@ -558,8 +557,8 @@ describe('the lifecycle of a consumer', () => {
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
     for (let value = 0; value < 5; value++) await queue.producer.publish(topic, value, { key: 'k' })
-    const begun = deferred<void>()
-    const gate = deferred<void>()
+    const begun = Promise.withResolvers<void>()
+    const gate = Promise.withResolvers<void>()
     const first: number[] = []
     const consumption = await queue.consumer.run<number>(
       topic,
@@ -587,8 +586,8 @@ describe('the lifecycle of a consumer', () => {
     const queue = queueOf()
     const topic = topicName()
     await queue.declare(topic, { partitions: 1 })
-    const begun = deferred<void>()
-    const aborted = deferred<void>()
+    const begun = Promise.withResolvers<void>()
+    const aborted = Promise.withResolvers<void>()
     const consumption = await queue.consumer.run(
       topic,
       ({ signal }) => {
@@ -608,8 +607,8 @@ describe('the lifecycle of a consumer', () => {
     const queue = queueOf()
     const topic = topicName()
     const orders = await queue.declare(topic, { partitions: 1 })
-    const begun = deferred<void>()
-    const lost = deferred<string>()
+    const begun = Promise.withResolvers<void>()
+    const lost = Promise.withResolvers<string>()
     const consumption = await queue.consumer.run(
       topic,
       ({ signal }) =>
@@ -741,7 +740,7 @@ describe('under random failures, a queue', () => {
     const done = new Map<string, number[]>(keys.map((key) => [key, []]))
     const total = 600
     let handled = 0
-    const finished = deferred<void>()
+    const finished = Promise.withResolvers<void>()
     const handler = async ({ key, value }: Delivery<number>): Promise<void> => {
       if (poisoned.has(`${key}:${value}`)) throw new Error('poisoned')
       if (random.chance(0.1)) throw new Error('now and then')

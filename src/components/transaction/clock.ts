@@ -18,6 +18,10 @@ export interface TransactionClock {
 
 export const processClock: TransactionClock = { now: () => performance.now(), pause, limit: ioTimeout }
 
+export function pauseUnlessAborted(clock: TransactionClock, ms: number, signals: readonly (AbortSignal | undefined)[]): Promise<void> {
+  return clock.pause(ms, AbortSignal.any(signals.filter((signal) => signal !== undefined)))
+}
+
 /** Like `ioTimeout`, but on the given clock. Returns a function that cancels the timeout. */
 export function startTimeout(clock: TransactionClock, ms: number, onTimeout: () => void): () => void {
   if (clock.limit !== undefined) return clock.limit(ms, onTimeout)

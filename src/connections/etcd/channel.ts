@@ -13,7 +13,6 @@
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants, type IncomingHttpHeaders } from 'node:http2'
 import { connect as connectPlain, type Socket } from 'node:net'
 import { connect as connectSecure } from 'node:tls'
-import { deferred } from '../../std/async/deferred.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage, isInstance } from '../../std/errors/thrown-values.ts'
 import { frame, grpcHeaders, grpcStatus, readStatus } from '../grpc.ts'
@@ -39,7 +38,7 @@ export class Channel {
   readonly #headers: Readonly<Record<string, string>>
   readonly #socket: Socket
   readonly #session: ClientHttp2Session
-  readonly #opened = deferred<Failure | null>()
+  readonly #opened = Promise.withResolvers<Failure | null>()
   readonly #removeCloseListener: () => void
   #token: Promise<string | null> | null = null
   #users = 0
@@ -165,7 +164,7 @@ export class Channel {
       this.retire()
       return { ended: Promise.resolve(connectionLostFailure(this.where)), cancel: () => {} }
     }
-    const ended = deferred<Failure | null>()
+    const ended = Promise.withResolvers<Failure | null>()
     const cancel = (): void => stream.close(constants.NGHTTP2_CANCEL)
     const end = (failure: Failure | null): void => {
       ended.resolve(failure)

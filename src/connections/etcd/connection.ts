@@ -13,7 +13,6 @@
  * - An error states whether the call may have been applied (see `mayBeApplied` in `errors.ts`).
  */
 import { checkBounds, numberOption } from '../../std/options/bounds.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry } from '../../std/async/retry.ts'
@@ -144,7 +143,7 @@ export class EtcdConnection {
    */
   async watch(operation: string, key: string, after: bigint, onResponse: (response: WatchResponse) => void): Promise<Stream> {
     const watched = await this.#run(operation, 'last', async (channel, token) => {
-      const first = deferred<Failure | null>()
+      const first = Promise.withResolvers<Failure | null>()
       const stream = channel.listen(watchKey(key, after), token, (response) => {
         const isRefused = response.ended !== null && !response.isCompacted
         first.resolve(isRefused ? channel.refusal(response.ended) : null)
@@ -198,7 +197,7 @@ export class EtcdConnection {
     send: Send<Response>,
     deadline: number,
   ): Promise<CallResult<Response>> {
-    const first = deferred<Response>()
+    const first = Promise.withResolvers<Response>()
     const attempts: Attempts<Response> = {
       deadline,
       isDone: false,

@@ -9,7 +9,6 @@
 import { randomUUID } from 'node:crypto'
 import type { Pool, PoolConnection } from 'mysql2/promise'
 import type { Row } from '../../std/sql-values.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
@@ -209,7 +208,7 @@ export class MysqlSessions implements ConnectionHost {
 
   async #waitForSlot(timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
     const { lifetime, max, closeSpare } = this.#options
-    const slot = deferred<void>()
+    const slot = Promise.withResolvers<void>()
     this.#waiting.add(slot.resolve)
     // While waiting for a free connection, keep trying to close a connection that is not essential. A prepared branch may hold
     // such a connection for a long time, and more branches may be prepared during the wait.

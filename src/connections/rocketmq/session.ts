@@ -13,7 +13,6 @@ import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definiti
 import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
 import { clientName } from '../../std/os/client-name.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { errorMessage, fieldOf } from '../../std/errors/thrown-values.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
@@ -106,7 +105,7 @@ export class Session {
     // addresses, use those addresses. If all brokers advertise the same proxies, the addresses in the URL are more
     // reliable.
     const differ = new Set(all.map((queue) => proxiesOf(queue).map(formatAddress).join())).size > 1
-    return [...groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
+    return [...Map.groupBy(queues, (queue) => queue.getBroker()?.getName() ?? '')]
       .map(([broker, own]) => ({ broker, proxies: differ ? proxiesOf(own[0]) : proxies, queues: own }))
       .sort((a, b) => (a.broker < b.broker ? -1 : 1))
   }

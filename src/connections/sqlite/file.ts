@@ -13,6 +13,7 @@ import { resolve } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { fieldOf } from '../../std/errors/thrown-values.ts'
+import { isSupportedNode, nodeVersionMin } from '../../std/os/node-version.ts'
 import { warnOfExposedFiles } from '../../std/os/permission-warnings.ts'
 import { makeDatabaseFile } from '../../std/os/private-files.ts'
 import { sqliteError } from './errors.ts'
@@ -52,6 +53,8 @@ const readOnlyRollback = 776
 
 /** Opens a writable connection without applying any settings. A missing file is created with private permissions. */
 export function openToWrite(path: string): DatabaseSync {
+  if (!isSupportedNode(process.versions.node))
+    throw new HeadraceError('engine-refused', `SQLite needs Node.js ${nodeVersionMin} or newer, and this is ${process.versions.node}.`)
   makeDatabaseFile(path)
   return allowLargeRowids(new DatabaseSync(path))
 }

@@ -8,7 +8,6 @@
  * - A call that throws a `HeadraceError` has written nothing.
  * - A call may be run again after its writes were rolled back.
  */
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { endOfTurn, Coalescer } from '../../std/async/coalescer.ts'
 import { sqliteError } from './errors.ts'
@@ -28,7 +27,7 @@ interface Call<Note> {
   readonly note: Note
   /** The `performance.now()` time at which the call stops waiting for other writers. */
   readonly deadline: number
-  readonly result: Deferred<unknown>
+  readonly result: PromiseWithResolvers<unknown>
 }
 
 export class GroupCommit<Note = void> {
@@ -53,7 +52,7 @@ export class GroupCommit<Note = void> {
 
   /** Calls `run` in the next group. Its commit waits for an fsync only if at least one of its calls is `durable`. */
   call<T>(run: () => T, durable: boolean, note: Note): Promise<T> {
-    const result = deferred<unknown>()
+    const result = Promise.withResolvers<unknown>()
     try {
       this.#file.check()
       this.#calls.push({ run, durable, note, deadline: performance.now() + this.#options.timeoutMs, result })
@@ -113,7 +112,7 @@ export class GroupCommit<Note = void> {
 }
 
 /** Returns a function that settles the call. A `HeadraceError` rejects only this call, and any other error aborts the group. */
-function runCall(run: () => unknown, result: Deferred<unknown>): () => void {
+function runCall(run: () => unknown, result: PromiseWithResolvers<unknown>): () => void {
   try {
     const value = run()
     return () => result.resolve(value)

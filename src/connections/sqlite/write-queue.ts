@@ -6,7 +6,6 @@
  * The write turn belongs to the file, so two connections to the same file share it. A transaction waits for other
  * processes by polling, while it holds the write turn.
  */
-import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { withAbort, withTimeout } from '../../std/async/timeout.ts'
@@ -69,7 +68,7 @@ async function waitInQueue(
       { details: { database: name, gid } },
     )
   if (queue.waiting.size >= waitersMax) throw busyError(name, `${waitersMax} writers are already waiting`)
-  const turn = deferred<void>()
+  const turn = Promise.withResolvers<void>()
   const waiter: Waiter = { gid, grant: turn.resolve }
   queue.waiting.add(waiter)
   const onAbort = (): never => {

@@ -10,7 +10,6 @@ import { checkNames } from '../../std/options/bounds.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { BranchEnd, Decision, PartitionEpoch } from '../participant-contract.ts'
 import { keyText } from '../sql/row-key-string.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 export interface MemoryTable {
   /** The columns of the primary key. If the key is a single column, a new row that omits it gets an auto-incremented number. */
@@ -51,7 +50,7 @@ export class MemoryStore {
   /** For each partition, the sessions that have locked the partition's epoch so that it cannot increase. */
   readonly #epochHolders = new Map<string, Set<Session>>()
   readonly #lastIds = new Map<string, number>()
-  #lockReleased: Deferred<void> = deferred()
+  #lockReleased: PromiseWithResolvers<void> = Promise.withResolvers()
   #isDown = false
 
   constructor(name: string, tables: Readonly<Record<string, MemoryTable>>) {
@@ -175,7 +174,7 @@ export class MemoryStore {
     for (const [name, holder] of this.#locks) if (holder === session) this.#locks.delete(name)
     for (const holders of this.#epochHolders.values()) holders.delete(session)
     const freed = this.#lockReleased
-    this.#lockReleased = deferred()
+    this.#lockReleased = Promise.withResolvers()
     freed.resolve()
   }
 
@@ -232,9 +231,7 @@ export class MemoryStore {
 
   #holdersOf(partitionEpoch: PartitionEpoch): Set<Session> {
     const name = partitionName(partitionEpoch)
-    const holders = this.#epochHolders.get(name) ?? new Set<Session>()
-    this.#epochHolders.set(name, holders)
-    return holders
+    return this.#epochHolders.getOrInsertComputed(name, () => new Set<Session>())
   }
 
   #checkEpoch(partitionEpoch: PartitionEpoch): void {

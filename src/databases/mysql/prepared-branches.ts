@@ -253,8 +253,7 @@ export class PreparedBranches {
   /** Returns the time since `key` was first seen, which is 0 for a new key. */
   #trackAgeMs<Key>(firstSeenAt: Map<Key, number>, key: Key): number {
     const now = performance.now()
-    const since = firstSeenAt.get(key) ?? now
-    firstSeenAt.set(key, since)
+    const since = firstSeenAt.getOrInsert(key, now)
     dropOldest(firstSeenAt, rememberedMax)
     return now - since
   }

@@ -15,7 +15,6 @@
  */
 import type { Database, Row } from '../contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Branch, BranchStart, Decision, PartitionEpoch } from '../participant-contract.ts'
@@ -150,7 +149,7 @@ export class PostgresBranch implements Branch {
   /** The branch that has taken over the connection while this branch's COMMIT was in flight. */
   #successor: PostgresBranch | null = null
   /** Resolves when the branch that this branch succeeds has committed or rolled back. */
-  #predecessorEnded: Deferred<void> | null = null
+  #predecessorEnded: PromiseWithResolvers<void> | null = null
 
   private constructor(context: BranchContext) {
     this.#context = context
@@ -237,7 +236,7 @@ export class PostgresBranch implements Branch {
   /** Begins a branch with the same options, whose statements follow this branch's COMMIT. It is aborted if that COMMIT fails. */
   beginSuccessor(): PostgresBranch {
     this.#successor = new PostgresBranch(this.#context)
-    this.#successor.#predecessorEnded = deferred()
+    this.#successor.#predecessorEnded = Promise.withResolvers()
     return this.#successor
   }
 

@@ -3,11 +3,10 @@
  * the results of its own statements.
  */
 import { failedStatements, noResult, type PipelineStatement, type Result } from '../../connections/postgres/pipeline.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 
 interface Call {
   readonly parts: readonly PipelineStatement[]
-  readonly response: Deferred<Result[]>
+  readonly response: PromiseWithResolvers<Result[]>
 }
 
 export class PipelinedCalls {
@@ -18,7 +17,7 @@ export class PipelinedCalls {
   }
 
   add(parts: readonly PipelineStatement[]): Promise<Result[]> {
-    const call: Call = { parts: parts.map((part) => ({ phase: 'statement', ...part })), response: deferred() }
+    const call: Call = { parts: parts.map((part) => ({ phase: 'statement', ...part })), response: Promise.withResolvers() }
     this.#calls.push(call)
     return call.response.promise
   }

@@ -1,5 +1,5 @@
 /** Creates and compares ranks. See `ValueType.rank`. */
-import { isDate } from '../../std/date.ts'
+import { isDate } from 'node:util/types'
 import { microsecondsOf } from '../../std/precise-dates.ts'
 import { isStorable } from '../../std/text/storable-text.ts'
 import type { NonNull, Rank } from '../table-contract.ts'

@@ -2,7 +2,7 @@
  * Converts row keys to strings, for use in sets and maps. Two keys with different strings may still be equal in the
  * database, because only the database engine knows how a column compares its values.
  */
-import { isDate } from '../../std/date.ts'
+import { isDate } from 'node:util/types'
 import type { SqlValue } from '../contract.ts'
 import { instantText } from '../../std/precise-dates.ts'
 

@@ -2,7 +2,7 @@
  * Defines the column types that the engines have in common. Each type predicts the value that the database will store.
  * It does so only in simple cases, and returns `unknown` otherwise.
  */
-import { isDate } from '../../std/date.ts'
+import { isDate } from 'node:util/types'
 import { isStorable } from '../../std/text/storable-text.ts'
 import { type NonNull, unknown, type ValueType } from '../table-contract.ts'
 import { instantText, microsecondsOf } from '../../std/precise-dates.ts'

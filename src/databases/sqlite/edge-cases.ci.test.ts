@@ -10,7 +10,6 @@ import type { DatabaseSync } from 'node:sqlite'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openToWrite } from '../../connections/sqlite/file.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Database } from '../contract.ts'
 import type { Branch, BranchStart, Participant } from '../participant-contract.ts'
@@ -529,7 +528,7 @@ describe("transactions on a user's SQLite file", () => {
     onTestFinished(() => void vi.useRealTimers())
     const store = sqliteTransactions({ file: path(), schema })
     onTestFinished(() => store.close())
-    const slow = deferred<void>()
+    const slow = Promise.withResolvers<void>()
     const first = store.transact(async () => ({ started: store.transact(async () => 'started') }))
     const others = [store.transact(() => slow.promise), store.transact(async () => 'last')]
     const { started } = await first
@@ -543,7 +542,7 @@ describe("transactions on a user's SQLite file", () => {
     onTestFinished(() => void vi.useRealTimers())
     const store = sqliteTransactions({ file: path(), schema })
     onTestFinished(() => store.close())
-    const hanging = deferred<void>()
+    const hanging = Promise.withResolvers<void>()
     const first = store.transact(() => hanging.promise)
     const waiting = codeOf(store.transact(async () => {}))
     await vi.advanceTimersByTimeAsync(601_000)
@@ -555,7 +554,7 @@ describe("transactions on a user's SQLite file", () => {
 
   it('fail if the store is closed while they wait behind a transaction that hangs, even if close() is called twice', async () => {
     const store = sqliteTransactions({ file: path(), schema })
-    const hanging = deferred<void>()
+    const hanging = Promise.withResolvers<void>()
     const result = [store.transact(() => hanging.promise), store.transact(async () => {})].map(codeOf)
     store.close()
     store.close()

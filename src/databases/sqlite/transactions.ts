@@ -8,7 +8,6 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import type { DatabaseSync } from 'node:sqlite'
 import { checkNames, checkInteger } from '../../std/options/bounds.ts'
 import type { Database } from '../contract.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
@@ -124,7 +123,7 @@ export function sqliteTransactions(options: SqliteTransactionsOptions): SqliteTr
   return {
     async transact(run) {
       await acquireMutex()
-      const end = deferred<void>()
+      const end = Promise.withResolvers<void>()
       let hasEnded = false
       let failure: unknown = null
       try {

@@ -38,7 +38,7 @@ function authenticate(edge: Edge, request: NamedRequest, reply: FastifyReply, se
 }
 
 function refuse(reply: FastifyReply, error: Error): void {
-  paceRefusal(error, () => reply.send(error))
+  paceRefusal(error, () => void reply.send(error))
 }
 
 export function addAuthenticatedPost(fastify: FastifyInstance, url: string, edge: Edge, send: Send): void {

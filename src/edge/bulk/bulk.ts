@@ -26,7 +26,6 @@ import { Readable } from 'node:stream'
 import type { FastifyReply } from 'fastify'
 import type { Caller, Settled, Taken } from '../../link/contract.ts'
 import type { Sender } from '../../app/identify-caller.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { Deque } from '../../std/collections/deque.ts'
 import { detach } from '../../std/async/detach.ts'
 import { refuseNamedTenant } from '../admission/named-tenant.ts'
@@ -128,7 +127,7 @@ class Line implements Caller {
 }
 
 class BulkResponse extends Readable {
-  readonly started = deferred<void>()
+  readonly started = Promise.withResolvers<void>()
   isEvicted = false
   readonly #edge: Edge
   readonly #body: BulkBody

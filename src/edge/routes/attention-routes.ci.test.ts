@@ -9,7 +9,6 @@ import { componentOperations } from '../../operate/attention/component-attention
 import type { Operations } from '../../link/contract.ts'
 import { forward } from '../../link/forward.ts'
 import { createQueue } from '../../components/queue/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { openCoordinator } from '../../components/transaction/coordinator/coordinator.ts'
 import { processClock } from '../../components/transaction/clock.ts'
@@ -308,7 +307,7 @@ test('queries the databases only about the transactions in doubt, however many d
 })
 
 test('starts no further read of a topic, a saga log or a coordinator until the last read has ended', async () => {
-  const { promise, resolve } = deferred<never[]>()
+  const { promise, resolve } = Promise.withResolvers<never[]>()
   const [groups, census, prepared] = [vi.fn(() => promise), vi.fn(() => promise), vi.fn(() => promise)]
   const engine = sqliteQueue({ file: join(temporaryFolder(), 'queue.sqlite') })
   const declare = engine.declare.bind(engine)

@@ -45,7 +45,7 @@ export function postCommand(edge: Edge, request: NamedRequest, reply: FastifyRep
       .checkCommand(command, sender)
       .then(() => startBulkResponse(edge, body, reply, { command, sender, preference }))
       .then((stream) => reply.send(stream))
-      .catch((error: Error) => paceRefusal(error, () => reply.send(error)))
+      .catch((error: Error) => paceRefusal(error, () => void reply.send(error)))
     return
   }
   const id = readIdempotencyKey(headers['idempotency-key'])
@@ -124,7 +124,7 @@ class CommandResponder implements Caller {
     if (!this.#beginResponse()) return
     const problem = reportProblem(error, this.#edge.log, 'a command failed', { command: this.#address.command })
     if (problem.status >= 500 && !expectedRefusalCodes.has(error.code)) this.#edge.recordCommandFailure()
-    const isHeldBack = paceRefusal(error, () => sendProblem(this.#reply, problem))
+    const isHeldBack = paceRefusal(error, () => void sendProblem(this.#reply, problem))
     // A refusal for too many lookups may name any command, even one that does not exist.
     if (isHeldBack && limitCodes.has(error.code) && error.details?.['of'] !== 'lookups')
       this.#edge.heldRefusals.add(1, this.#address.command, error.code)

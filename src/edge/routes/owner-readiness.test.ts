@@ -1,6 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import type { Link, Readiness } from '../../link/contract.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { OwnerReadiness } from './owner-readiness.ts'
 
 beforeEach(() => void vi.useFakeTimers())
@@ -14,7 +13,7 @@ async function hanging(timeoutMs: number) {
   const link = { operations: { readiness: () => disk.then(() => ready) } } as Link
   const readiness = new OwnerReadiness(link, true, timeoutMs)
   await readiness.check()
-  const back = deferred<void>()
+  const back = Promise.withResolvers<void>()
   disk = back.promise
   /**
    * Starts a readiness check and advances the clock by `ms`. Returns the check's result, its error message, or

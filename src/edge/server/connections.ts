@@ -59,8 +59,7 @@ export class Connections {
         this.#sendingSince.delete(socket)
         continue
       }
-      const since = this.#sendingSince.get(socket) ?? now
-      this.#sendingSince.set(socket, since)
+      const since = this.#sendingSince.getOrInsert(socket, now)
       isSending ||= now - since < unreadMsMax
     }
     return isSending

@@ -18,7 +18,6 @@ import type { App } from '../../process/app-contract.ts'
 import type { Link } from '../../link/contract.ts'
 import { StopDeadline } from '../../link/stop-deadline.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { escapingLogHooks } from '../../std/text/escape.ts'
@@ -151,7 +150,7 @@ function build(
     detach(served.release())
     throw error
   }
-  const edge = deferred<Edge>()
+  const edge = Promise.withResolvers<Edge>()
   fastify.register(async (scope) => {
     const registered = registerRoutes(scope, {
       served,

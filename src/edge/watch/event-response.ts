@@ -23,12 +23,7 @@ const heartbeat = frameOf(':\n\n')
 const frames = new WeakMap<Result, Frame>()
 
 export function resultFrame(result: Result): Frame {
-  let frame = frames.get(result)
-  if (frame === undefined) {
-    frame = frameOf(`id: ${result.digest}\ndata: ${result.body}\n\n`)
-    frames.set(result, frame)
-  }
-  return frame
+  return frames.getOrInsertComputed(result, () => frameOf(`id: ${result.digest}\ndata: ${result.body}\n\n`))
 }
 
 /** The socket or the response object that carries a stream. */

@@ -10,7 +10,6 @@ import { AsyncResource } from 'node:async_hooks'
 import { IncomingMessage, type Server, ServerResponse } from 'node:http'
 import type { FastifyReply, FastifyRequest } from 'fastify'
 import type { QueryMessage } from '../../link/contract.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
@@ -24,7 +23,7 @@ const checkMsMax = 30_000
 /** If one of these headers is repeated, Node.js keeps the first value. */
 const singleValued = new Set(['authorization', 'proxy-authorization', 'host', 'referer', 'user-agent'])
 
-const checks = new WeakMap<object, Deferred<QueryMessage>>()
+const checks = new WeakMap<object, PromiseWithResolvers<QueryMessage>>()
 
 /**
  * Returns true if Headrace has repeated this request to check the access of a live query.
@@ -64,7 +63,7 @@ export function watchQuery(edge: Edge, server: Server) {
 }
 
 async function identifyThroughHooks(server: Server, copy: IncomingMessage): Promise<QueryMessage> {
-  const check = deferred<QueryMessage>()
+  const check = Promise.withResolvers<QueryMessage>()
   // A response without a socket emits no events by itself, so a pipe would wait for it forever.
   const response = new ServerResponse(copy)
   const refusal = ({ statusCode } = response): HeadraceError =>

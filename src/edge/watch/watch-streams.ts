@@ -165,8 +165,6 @@ export class WatchStreams implements StreamHost, SharedHost {
   }
 
   problemOf(error: HeadraceError): Problem {
-    const problem = this.#problems.get(error) ?? reportProblem(error, this.#dependencies.log, 'a live query failed')
-    this.#problems.set(error, problem)
-    return problem
+    return this.#problems.getOrInsertComputed(error, () => reportProblem(error, this.#dependencies.log, 'a live query failed'))
   }
 }

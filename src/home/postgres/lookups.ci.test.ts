@@ -4,7 +4,6 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { PostgresConnection } from '../../connections/postgres/connection.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { commitOf, entryOf, outcomeOf } from '../../../test/support/home/harness.ts'
 import { opened, store } from '../../../test/support/home/postgres/homes.ts'
 
@@ -31,7 +30,7 @@ describe.skipIf(missing !== null)(`the batch loop of a home in PostgreSQL${skipS
       () => home.followUps.due({ ...duePage, isLookup: true }),
     ]
     // A read that starts in this context keeps its connection until the test ends.
-    const [isCaller, resumed] = [new AsyncLocalStorage<true>(), deferred<void>()]
+    const [isCaller, resumed] = [new AsyncLocalStorage<true>(), Promise.withResolvers<void>()]
     const { read } = PostgresConnection.prototype
     const spy = vi.spyOn(PostgresConnection.prototype, 'read').mockImplementation(async function (this: PostgresConnection, ...args) {
       if (isCaller.getStore()) await resumed.promise

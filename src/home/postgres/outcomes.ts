@@ -12,7 +12,6 @@
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
 import { firstLocatedTable } from '../../databases/postgres/system-tables/home-tables.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { StoredOutcome } from '../contract.ts'
 import { createFingerprinter, FingerprintIndex } from '../fingerprint-index.ts'
 import * as sql from './outcome-statements.ts'
@@ -191,4 +190,4 @@ export class PostgresOutcomes {
 /** Maps each id to its newest outcome. */
 export const outcomesOf = (hits: readonly Hit[]): Map<string, StoredOutcome> => new Map(hits.map(({ outcome }) => [outcome.id, outcome]))
 
-const byTable = <T extends { readonly table: number }>(items: readonly T[]): Map<number, T[]> => groupBy(items, ({ table }) => table)
+const byTable = <T extends { readonly table: number }>(items: readonly T[]): Map<number, T[]> => Map.groupBy(items, ({ table }) => table)

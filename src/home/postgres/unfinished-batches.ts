@@ -10,7 +10,6 @@
  *
  * No batch begins on a database that is behind, so each database has at most one batch that is not finished.
  */
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { BatchRecord, InheritedBatch } from '../contract.ts'
 import type { Decision } from '../../databases/participant-contract.ts'
 import type { CommitChanges } from './commit-changes.ts'
@@ -22,13 +21,13 @@ export class UnfinishedBatches {
   /** The gids of the recorded batches that are visible in every database. */
   readonly #finished = new Set<string>()
   /** The batches of earlier owners, each with the databases in which it may not be visible yet. */
-  readonly #inherited = new Map<UnfinishedBatch, { readonly behind: Set<string>; readonly ended: Deferred<boolean> }>()
+  readonly #inherited = new Map<UnfinishedBatch, { readonly behind: Set<string>; readonly ended: PromiseWithResolvers<boolean> }>()
 
   /** Each batch is recorded with `taggingKey`, because it may outlast its owner. */
   constructor(recorded: readonly UnfinishedBatch[], taggingKey?: string) {
     this.#taggingKeys = taggingKey === undefined ? [] : [taggingKey]
     this.#recorded = recorded
-    for (const batch of recorded) this.#inherited.set(batch, { behind: new Set(batch.databases), ended: deferred() })
+    for (const batch of recorded) this.#inherited.set(batch, { behind: new Set(batch.databases), ended: Promise.withResolvers() })
   }
 
   get inherited(): InheritedBatch[] {

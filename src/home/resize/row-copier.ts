@@ -4,7 +4,6 @@
  */
 import type { PipelineStatement } from '../../connections/postgres/pipeline.ts'
 import type { Row } from '../../databases/contract.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { crashPoint } from '../../std/crash-point.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Entry } from '../contract.ts'
@@ -142,7 +141,7 @@ export class RowCopier {
       isParked: rows[at]?.['parked'] === true,
       retryAt: Number(rows[at]?.['retry_at']),
     }))
-    for (const [home, own] of groupBy(commands, ({ entry }) => this.#homeOf('command', entry.position, entry))) {
+    for (const [home, own] of Map.groupBy(commands, ({ entry }) => this.#homeOf('command', entry.position, entry))) {
       const select = (parked: boolean): Entry[] => own.flatMap(({ entry, isParked }) => (isParked === parked ? [entry] : []))
       const blocked = new Map(own.flatMap(({ entry: { key }, isParked, retryAt }) => (isParked ? [[key, { key, retryAt }] as const] : [])))
       await home.query([
@@ -158,7 +157,7 @@ export class RowCopier {
   async #copyDeadLetters(from: OldHome, rows: readonly Row[]): Promise<void> {
     const deadLetters = sql.deadLettersIn(rows)
     await this.#refuseSharedIds('deadLetter', from, deadLetters)
-    for (const [home, own] of groupBy(deadLetters, (each) => this.#homeOf('deadLetter', each.position, each))) {
+    for (const [home, own] of Map.groupBy(deadLetters, (each) => this.#homeOf('deadLetter', each.position, each))) {
       const hits = await from.outcomes.findHits([...new Set(own.map(({ id }) => id))], from.query)
       if (hits.length > 0) await from.query(from.outcomes.deleteStatements(hits))
       const { parts, rotation } = home.outcomes.insert(home.rotation, [...outcomesOf(hits).values()], this.#dependencies.openMs)
@@ -171,7 +170,7 @@ export class RowCopier {
 
   async #copyFollowUps(from: number, rows: readonly Row[]): Promise<void> {
     const followUps = followUpsIn(rows).flatMap((row) => (isOutgoingLane(row.lane) ? this.#receive(from, row) : [row]))
-    for (const [home, own] of groupBy(followUps, (row) => this.#homeOf('followUp', row.number, { ...row, key: undefined }))) {
+    for (const [home, own] of Map.groupBy(followUps, (row) => this.#homeOf('followUp', row.number, { ...row, key: undefined }))) {
       const [[used] = []] = await home.query([usedName(own.flatMap(({ name }) => name ?? []))])
       if (used !== undefined)
         throw refusal(

@@ -22,7 +22,6 @@ import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Committed, DecidingHome } from '../contract.ts'
 import type { Decision } from '../../databases/participant-contract.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { codeOf } from '../../../test/support/assertions.ts'
 import { deploymentOf } from './recovery.ts'
 
@@ -32,7 +31,7 @@ afterEach(cleanUp)
 describe('a start after a crash', () => {
   test('rolls back prepared branches that have no decision, after recording the decision to abort', async () => {
     const [dataDir, remotes] = [newFolder(), [new RemoteDatabase('a'), new RemoteDatabase('b')]]
-    const [reached, never] = [deferred<void>(), deferred<Committed>()]
+    const [reached, never] = [Promise.withResolvers<void>(), Promise.withResolvers<Committed>()]
     const change = withCommit(() => {
       reached.resolve()
       return never.promise
@@ -137,7 +136,7 @@ describe('a start after a crash', () => {
 
   test('is aborted by a stop, even if a database does not respond, and releases the data directory', async () => {
     const dataDir = newFolder()
-    const [noResponse, called, stopping] = [deferred<never>(), deferred<void>(), new AbortController()]
+    const [noResponse, called, stopping] = [Promise.withResolvers<never>(), Promise.withResolvers<void>(), new AbortController()]
     healers.push(() => noResponse.reject(new HeadraceError('engine-unavailable')))
     const hang = (): Promise<never> => {
       called.resolve()

@@ -1,5 +1,4 @@
 import { afterEach, beforeEach, expect, it, onTestFinished, vi } from 'vitest'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { codeOf } from '../../../test/support/assertions.ts'
@@ -12,12 +11,12 @@ const pass = (ms: number): Promise<unknown> => vi.advanceTimersByTimeAsync(ms)
 const down = new HeadraceError('engine-unavailable', 'It is down.')
 
 /** Creates a monitor with fake probes. Each probe stays pending until `respond` or the test settles it. */
-function monitored(respond: (probe: Deferred<void>) => void = () => {}, hasRecentWrite = () => false) {
+function monitored(respond: (probe: PromiseWithResolvers<void>) => void = () => {}, hasRecentWrite = () => false) {
   const lifetime = new Lifetime()
   onTestFinished(() => lifetime.end())
-  const probes: Deferred<void>[] = []
+  const probes: PromiseWithResolvers<void>[] = []
   const send = (): Promise<void> => {
-    const probe = deferred<void>()
+    const probe = Promise.withResolvers<void>()
     probes.push(probe)
     respond(probe)
     return probe.promise

@@ -10,7 +10,6 @@
  */
 import { isOutOfConnections } from '../../databases/failure-contract.ts'
 import { HealthProbe } from '../../std/async/health-probe.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isRetryable } from '../../std/async/retry.ts'
@@ -42,7 +41,7 @@ export class ServerMonitor implements ServerHealth {
 
   markSuspect(): void {
     if (this.#suspect !== null) return
-    const first = deferred<void>()
+    const first = Promise.withResolvers<void>()
     this.#suspect = withTimeout(first.promise, firstProbeMsMax)
     this.#cause = null
     this.mustWrite = true

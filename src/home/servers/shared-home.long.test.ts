@@ -2,7 +2,6 @@
 import { afterEach, describe, expect, it, onTestFinished } from 'vitest'
 import { collectEvents } from '../../../test/support/apps.ts'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { skipSuffix } from '../../../test/crash/disk.ts'
 import { cleanUp, healers, RemoteDatabase } from '../../../test/support/server-homes.ts'
@@ -142,7 +141,7 @@ describe.skipIf(missing !== null)(`a home in PostgreSQL with another database${s
     const stock = postgres('stock', { url: url.replace(/:\d+\//, `:${proxy.port}/`) })
     const home = (await opened(openHome({ ...optionsOf(url, wallet), databases: [stock, wallet.handle] }))) as DecidingHome
     const commit = await begin(home, 1)
-    const stopped = deferred<void>()
+    const stopped = Promise.withResolvers<void>()
     let deciding: unknown = null
     proxy.beforeEachPiece(({ data, direction, connection, hold }) => {
       if (direction === 'up' && data.includes('key-1')) deciding = connection

@@ -13,7 +13,6 @@
  */
 import type { PartitionEpoch, Participant } from '../../databases/participant-contract.ts'
 import { epochOutdatedError } from '../../databases/sql/system-tables.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { isRetryable, retry } from '../../std/async/retry.ts'
@@ -97,7 +96,7 @@ export interface PendingTakeovers {
 export async function takeOverInBackground(takeovers: readonly ServerTakeover[], lifetime: Lifetime): Promise<PendingTakeovers> {
   const reasons = new Map<string, unknown>(takeovers.map(({ name }) => [name, `Database '${name}' does not respond. Try again later.`]))
   const start = ({ name, claim, recover }: ServerTakeover): Promise<void> => {
-    const waitEnded = deferred<void>()
+    const waitEnded = Promise.withResolvers<void>()
     const shouldRetry = (error: unknown): boolean => {
       reasons.set(name, error)
       if (!isRetryable(error) || error.details?.['connecting'] === true) waitEnded.resolve()

@@ -20,7 +20,6 @@ import {
 import { freezeFor, useSteppedClock } from '../../../test/support/stepped-clock.ts'
 import type { Branch, Participant } from '../../databases/participant-contract.ts'
 import type { MemoryFault } from '../../entries/memory.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { DecidingHome, Home } from '../contract.ts'
 import { codeOf } from '../../../test/support/assertions.ts'
@@ -133,7 +132,7 @@ describe('while a committed batch is not yet visible in one database', () => {
   })
 
   test.each(['a file', 'a server'] as const)('the promise stays pending while %s lacks the batch', async (last) => {
-    const [remote, file, onVisible] = [new RemoteDatabase('a'), deferred<void>(), vi.fn()]
+    const [remote, file, onVisible] = [new RemoteDatabase('a'), Promise.withResolvers<void>(), vi.fn()]
     const change = withCommit(async (inner, ...args) => ({ ...(await inner.commit(...args)), visible: file.promise }))
     const home = await openTestHome({ dataDir: newFolder(), remotes: [remote], change })
     remote.fault = (call) => (call === 'commitPrepared' ? 'lost-before' : null)

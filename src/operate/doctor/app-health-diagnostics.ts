@@ -6,7 +6,6 @@
  */
 import { pluralize } from '../../std/text/format.ts'
 import { timedOut } from '../../std/async/timeout.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { ComponentGroup, ComponentKind } from '../../std/attention-contract.ts'
 import { type ComponentOperations, listComponents } from '../attention/component-attention.ts'
 import type { NodeStatus, Operations, OwnerStatus } from '../../link/contract.ts'
@@ -92,7 +91,7 @@ function componentFindings(groups: readonly ComponentGroup[]): Finding[] {
       group.kind === kind && advice !== null && total > 0 ? [{ ...advice, total }] : [],
     )
     const sum = (some: readonly { readonly total: number }[]): number => some.reduce((count, { total }) => count + total, 0)
-    const places = [...groupBy(advised, ({ where }) => where).values()].map((same) => ({ ...same[0], total: sum(same) }))
+    const places = [...Map.groupBy(advised, ({ where }) => where).values()].map((same) => ({ ...same[0], total: sum(same) }))
     const others = places.sort((a, b) => b.total - a.total).splice(placesMax)
     if (others.length > 0) places.push({ where: 'elsewhere', remedy: 'GET /admin/attention lists them.', total: sum(others) })
     return places.map(({ where, remedy, total }) =>
@@ -104,7 +103,7 @@ function componentFindings(groups: readonly ComponentGroup[]): Finding[] {
 /** A process that does not respond causes the same error for every kind, and is reported once. */
 function unreadComponentFindings(groups: readonly ComponentGroup[]): Finding[] {
   const errors = groups.flatMap(({ kind, errors }) => errors.map((error) => ({ kind, error })))
-  return [...groupBy(errors, ({ error }) => error)]
+  return [...Map.groupBy(errors, ({ error }) => error)]
     .slice(0, placesMax)
     .map(([error, [{ kind }, ...others]]) =>
       finding(

@@ -3,7 +3,6 @@ import type { DeadLetter, Home } from '../../home/contract.ts'
 import { type ProbeResult, runProbe, type Finding, finding, quotedCharactersMax, asSentence } from '../../link/doctor-report-contract.ts'
 import { errorPattern } from '../../std/errors/error-pattern.ts'
 import { formatElapsed, pluralize } from '../../std/text/format.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { shellWord } from '../../std/text/shell-quoting.ts'
 import type { BlockedKeyInfo, BlockCause } from '../../owner/backlog/blocked-keys.ts'
 import { probeMsMax } from './database-probes.ts'
@@ -167,5 +166,5 @@ const describeCause = ({ code, message }: BlockCause): string => `${code}: ${asS
 
 /** The largest group is first. Each group preserves the order of its items. */
 export function groupsOf<T>(all: readonly T[], nameOf: (each: T) => string): [T, ...T[]][] {
-  return [...groupBy(all, nameOf).values()].sort((a, b) => b.length - a.length)
+  return [...Map.groupBy(all, nameOf).values()].sort((a, b) => b.length - a.length)
 }

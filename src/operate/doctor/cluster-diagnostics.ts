@@ -2,7 +2,6 @@
  * Derives findings for `headrace doctor` and for the log from the lists of nodes and partitions: whether home has an owner,
  * which nodes have stopped sending heartbeats, and which partitions are unavailable or overloaded.
  */
-import { groupBy } from '../../std/collections/group-by.ts'
 import { formatCount, formatElapsed, pluralize } from '../../std/text/format.ts'
 import type { NodeStatus } from '../../link/contract.ts'
 import { asSentence, type Finding, finding } from '../../link/doctor-report-contract.ts'
@@ -60,7 +59,7 @@ export function partitionFindings(views: readonly PartitionView[]): Finding[] {
     const partitions = some.map(({ partition }) => partition)
     return finding('partitions', level, `${partitionsLabel(partitions)}: ${found}`, remedy, { partitions })
   }
-  const unavailable = groupBy(
+  const unavailable = Map.groupBy(
     views.filter(({ problem }) => problem !== null),
     ({ problem }) => problem as string,
   )
@@ -94,7 +93,7 @@ export function partitionFindings(views: readonly PartitionView[]): Finding[] {
 
 /** Names partitions at the start of a sentence, as in 'Partitions 0–3, 7'. The indexes must be in ascending order. */
 export function partitionsLabel(indexes: readonly number[]): string {
-  const runs = groupBy(indexes.entries(), ([at, index]) => index - at).values()
+  const runs = Map.groupBy(indexes.entries(), ([at, index]) => index - at).values()
   const ranges = [...runs].map((run) => (run.length === 1 ? `${run[0][1]}` : `${run[0][1]}–${run.at(-1)?.[1]}`))
   return `${indexes.length === 1 ? 'Partition' : 'Partitions'} ${ranges.join(', ')}`
 }

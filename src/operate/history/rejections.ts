@@ -28,8 +28,7 @@ export class Rejections {
 
   add({ command, key, input }: Entry, { cause, dueAt }: FollowUpOrigin, outcome: StoredOutcome, code: string, ms: number): void {
     const { detail } = JSON.parse(outcome.body) as { detail?: string }
-    const byCode = this.#kinds.get(command) ?? new Map<string, Kind>()
-    this.#kinds.set(command, byCode)
+    const byCode = this.#kinds.getOrInsertComputed(command, () => new Map<string, Kind>())
     const kind = byCode.get(code) ?? { count: 0, kept: [] }
     byCode.delete(code)
     dropOldest(byCode.set(code, kind), codesPerCommandMax)

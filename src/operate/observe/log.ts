@@ -117,8 +117,7 @@ function logFailedCalls(app: string, logger: Logger, createBudget: () => () => O
   const budgets = new Map<string, () => OmittedCount | null>()
   return listen('headrace:perform', ({ app: eventApp, command, id, attempt, ms, failure }) => {
     if (eventApp !== app || failure === null) return
-    const takeLine = budgets.get(command) ?? createBudget()
-    budgets.set(command, takeLine)
+    const takeLine = budgets.getOrInsertComputed(command, () => createBudget())
     const leftOut = takeLine()
     if (leftOut === null) return
     const { code, message, stack } = failure

@@ -11,7 +11,6 @@ import type { Home, StoredOutcome } from '../../home/contract.ts'
 import type { CommandMessage } from '../../link/contract.ts'
 import { isName } from '../../app/command.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { digestOfJson, isSameInput } from '../../std/json/json-digest.ts'
 import { parseJson } from '../../std/json/parse-json.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
@@ -48,7 +47,7 @@ export interface IdLookupsDependencies {
 export class IdLookups {
   readonly #dependencies: IdLookupsDependencies
   /** Oldest first. */
-  readonly #pending = new Map<string, Deferred<IdLookupResult>>()
+  readonly #pending = new Map<string, PromiseWithResolvers<IdLookupResult>>()
   readonly #coalescer = new Coalescer(() => this.#runRound())
   /** When the debt of all earlier rounds will be paid off, on the monotonic clock. */
   #paidAt = 0
@@ -64,8 +63,7 @@ export class IdLookups {
 
   /** Never shares a lookup that started before the call. Rejects with home's error if home cannot be read. */
   find(id: string): Promise<IdLookupResult> {
-    const result = this.#pending.get(id) ?? deferred<IdLookupResult>()
-    this.#pending.set(id, result)
+    const result = this.#pending.getOrInsertComputed(id, () => Promise.withResolvers<IdLookupResult>())
     this.#coalescer.trigger()
     return result.promise
   }
@@ -98,7 +96,7 @@ export class IdLookups {
     if (this.#dependencies.backlog.isIdle) this.#paidAt = 0
     const pauseMs = this.#paidAt - burstMs - performance.now()
     if (pauseMs > 0) await pause(pauseMs, this.#dependencies.stopped)
-    const results = new Map<string, Deferred<IdLookupResult>>()
+    const results = new Map<string, PromiseWithResolvers<IdLookupResult>>()
     for (const [id, result] of this.#pending) {
       if (results.size === roundIdsMax) break
       results.set(id, result)

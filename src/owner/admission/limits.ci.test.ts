@@ -12,7 +12,6 @@ import {
   temporaryFolder,
 } from '../../../test/support/apps.ts'
 import { accept, command, defineApp } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 
 const blocking: NotesOptions = {
   retryBaseMs: 1,
@@ -43,7 +42,7 @@ describe('an app at its limits', () => {
   })
 
   it('refuses commands above inFlightMax without validating them, while slow schemas are still running', async () => {
-    const checked = deferred<boolean>()
+    const checked = Promise.withResolvers<boolean>()
     const ids = new Set<string>()
     const isKnown = (id: string): Promise<boolean> => {
       ids.add(id)

@@ -21,7 +21,6 @@ import { sqliteQueue } from '../../entries/sqlite.ts'
 import { SqliteHome } from '../../home/sqlite/home.ts'
 import { type AppOptions, accept, command, defineApp, HeadraceError, type Rates } from '../../entries/index.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { deferred } from '../../std/async/deferred.ts'
 
 type Check = 'input' | 'slow input' | 'throwing input' | 'caller' | 'key'
 
@@ -230,7 +229,7 @@ describe('with a command queue', () => {
 
   it('invalid messages share their id lookups, and do not delay a valid message', async () => {
     const { state, topic, message } = await queued('input')
-    const home = deferred<Map<string, never>>()
+    const home = Promise.withResolvers<Map<string, never>>()
     const reads = spyOnReads().mockReturnValueOnce(home.promise)
     await topic.append([...Array.from({ length: 20 }, (_, index) => message(`invalid-${index}`, 'text')), message('valid', 1)])
     await expect.poll(() => state.applied).toBe(1)

@@ -11,7 +11,6 @@
  */
 import type { Limits } from '../../app/options.ts'
 import type { Priority } from '../../components/queue/contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { FifoSet } from '../../std/collections/fifo-set.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { CommandState } from '../command-state.ts'
@@ -99,7 +98,7 @@ export class WaitingRoom implements Iterable<CommandState> {
   add(command: CommandState): void {
     this.#queue.add(command)
     this.#all.add(command)
-    entryOf(this.#byKey, command.entry.key, () => new FifoSet()).add(command)
+    this.#byKey.getOrInsertComputed(command.entry.key, () => new FifoSet()).add(command)
     if (command.persistRequested) this.storeSoon(command)
     this.#admission.roomBytes += command.entry.input.length
     this.#admission.inRoom += 1

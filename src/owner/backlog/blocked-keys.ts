@@ -114,8 +114,7 @@ export class BlockedKeys {
 
   /** A `retryAt` of null blocks the key indefinitely. Changes the retry time if the key is already blocked. */
   block(key: string, retryAt: number | null, parked = 0): void {
-    const block = this.#blocks.get(key) ?? { retryAt, parked: 0, window: Infinity, cancel: null, cause: null }
-    this.#blocks.set(key, block)
+    const block = this.#blocks.getOrInsertComputed(key, () => ({ retryAt, parked: 0, window: Infinity, cancel: null, cause: null }))
     // The dead letter that blocked the key was redriven or dropped.
     if (block.retryAt === null && retryAt !== null) block.cause = null
     block.parked += parked

@@ -15,7 +15,6 @@ import {
 import { accept, type App, command, defineApp } from '../../entries/index.ts'
 import { openApp } from '../../cluster/open-app.ts'
 import { sqliteQueue } from '../../components/queue/sqlite/engine.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { SqliteHome } from '../../home/sqlite/home.ts'
 import { IdStatus } from './id-status.ts'
@@ -56,7 +55,7 @@ describe('a command is reported as pending', () => {
   })
 
   it('while a slow schema validates it', async () => {
-    const checked = deferred<boolean>()
+    const checked = Promise.withResolvers<boolean>()
     const input = z.object({ id: z.string().refine(() => checked.promise) })
     const slow = command('thing.check', { input, key: ({ id }) => id, run: () => accept() })
     const app = await startForTest(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
@@ -77,7 +76,7 @@ it('a caller that waits for the outcome of a refused command gets outcome-missin
 })
 
 it('a caller that waits for the outcome of a command that fails validation gets outcome-missing', async () => {
-  const checked = deferred<boolean>()
+  const checked = Promise.withResolvers<boolean>()
   const input = z.object({ id: z.string().refine(() => checked.promise) })
   const slow = command('thing.check', { input, key: ({ id }) => id, run: () => accept() })
   const app = await startForTest(defineApp({ name: 'a', commands: [slow], dataDir: temporaryFolder() }))
@@ -137,7 +136,7 @@ it('callers that ask for their outcomes at once share one read of home', async (
 
 it('the id of a dead letter is reported as pending during its redrive', async () => {
   const redriven = [{ position: 1, key: 'k', known: undefined, blocked: true }]
-  const acknowledged = deferred<void>()
+  const acknowledged = Promise.withResolvers<void>()
   let [moved, isAcknowledged] = [false, false]
   const ids = new IdStatus({
     commands: new Map([['thing.put', { options: {} } as never]]),

@@ -16,7 +16,6 @@ import type { AnyCommand } from '../../app/command.ts'
 import { type Home, type RedriveResult, readRetryOptions } from '../../home/contract.ts'
 import type { Caller, CommandAddress, OutcomeState, Settled } from '../../link/contract.ts'
 import { pause } from '../../std/async/backoff.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { retry, isRetryable } from '../../std/async/retry.ts'
@@ -235,7 +234,7 @@ export class IdStatus {
   /** Resolves with null if the command's status must be looked up again. */
   async #waitForReply(id: string, lookUp: StateLookup, signal: AbortSignal, { isCounted = true } = {}): Promise<Settled | null> {
     const { callers } = this.#dependencies.backlog
-    const { promise, resolve, reject } = deferred<Settled | null>()
+    const { promise, resolve, reject } = Promise.withResolvers<Settled | null>()
     // The promise may be rejected before it is awaited.
     promise.catch(() => undefined)
     const caller: Caller = {

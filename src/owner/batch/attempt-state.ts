@@ -15,7 +15,6 @@ import { unwrapOrmError, type Violation } from '../../databases/failure-contract
 import type { Batch, StoredOutcome } from '../../home/contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { describeType, discardPromise } from '../../std/options/arguments.ts'
 import type { ValidatedInput } from '../admission/validate.ts'
 import type { BatchHeartbeat } from './heartbeat.ts'
@@ -130,7 +129,7 @@ export function segmentOf(attempt: AttemptState, candidates: readonly Command[])
   // The names of one database share an object, by which ORM clients know each other's transactions.
   const shared = new Map<string, Database>()
   for (const [name, handle] of Object.entries(options?.databases ?? {}))
-    databases[name] = entryOf(shared, handle.name, () => attempt.batch.database(handle.name))
+    databases[name] = shared.getOrInsertComputed(handle.name, () => attempt.batch.database(handle.name))
   return {
     commands,
     submitted: commands.map((command) => submittedOf(command, inputForHandler(attempt.inputs, command))),
@@ -152,7 +151,7 @@ export function endScope(
 }
 
 export const rerunsOf = ({ reruns, violations }: AttemptState, position: number): Reruns =>
-  entryOf(reruns, position, () => new Reruns(violations.refusedTrialsOf(position)))
+  reruns.getOrInsertComputed(position, () => new Reruns(violations.refusedTrialsOf(position)))
 
 /** For a command that ran alone. Returns false if the command must be run again immediately. */
 export function handleViolation(attempt: AttemptState, command: Command, violation: Violation): boolean {

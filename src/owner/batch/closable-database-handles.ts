@@ -13,7 +13,6 @@
  */
 import type { Database } from '../../databases/contract.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { isPlainRead } from '../../std/text/sql-text.ts'
 import type { Segment } from './attempt-state.ts'
@@ -42,7 +41,8 @@ export function createClosableHandles({ databases, committed }: Pick<Segment, 'd
     })
   const handles: Record<string, Database> = {}
   const shared = new Map<Database, Database>()
-  for (const [name, database] of Object.entries(databases)) handles[name] = entryOf(shared, database, () => handleOf(name, database))
+  for (const [name, database] of Object.entries(databases))
+    handles[name] = shared.getOrInsertComputed(database, () => handleOf(name, database))
   return {
     databases: handles,
     close() {

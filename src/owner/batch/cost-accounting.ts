@@ -118,12 +118,7 @@ export function addCost(sums: Map<string, CommandCost>, cost: CommandCost): void
 }
 
 function costOf(costs: Map<string, CommandCost>, command: string): CommandCost {
-  let cost = costs.get(command)
-  if (cost === undefined) {
-    cost = { command, attempts: 0, ms: 0, outsideMs: 0, roundTrips: 0, fallbacks: [] }
-    costs.set(command, cost)
-  }
-  return cost
+  return costs.getOrInsertComputed(command, () => ({ command, attempts: 0, ms: 0, outsideMs: 0, roundTrips: 0, fallbacks: [] }))
 }
 
 function addFallback({ fallbacks }: CommandCost, fallback: Fallback, count: number): void {

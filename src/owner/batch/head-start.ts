@@ -7,7 +7,6 @@
  * predecessor has been recorded as committed. The attempt is next in line for home. So whoever holds the batch lock next must
  * finish or discard it first. After a failure before the turn, the commands are applied as if the attempt had never begun.
  */
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { Backlog } from '../backlog/backlog.ts'
 import type { Command } from '../command-state.ts'
 import { discarded } from './attempt-state.ts'
@@ -16,7 +15,7 @@ import type { BatchHeartbeat } from './heartbeat.ts'
 import { isBatchedWithTables } from './split-into-segments.ts'
 
 export class HeadStart {
-  #attempt: { commands: readonly Command[]; turn: Deferred<boolean>; result: Promise<BatchResult | null> } | null = null
+  #attempt: { commands: readonly Command[]; turn: PromiseWithResolvers<boolean>; result: Promise<BatchResult | null> } | null = null
 
   /** The number of commands that have a head start, if any have. */
   get size(): number | undefined {
@@ -33,7 +32,7 @@ export class HeadStart {
     if (!begun) return
     // Code that the committing batch has left running may also crash the process.
     heartbeats.begins([...committing, ...commands], context.limits.handlerTimeoutMs)
-    const turn = deferred<boolean>()
+    const turn = Promise.withResolvers<boolean>()
     let hasTurn = false
     const awaitTurn = async (): Promise<void> => {
       if (hasTurn) return

@@ -36,11 +36,7 @@ export function segmentsOf(commands: readonly Command[]): Command[][] {
     const kind = kindOf(item)
     const last = lastOfRouting.size === 0 ? undefined : lastOfRouting.get(routingOf(item))
     const earliest = Math.max(lastOfKey.get(key) ?? 0, last ?? 0)
-    let indexes = indexesByKind.get(kind)
-    if (indexes === undefined) {
-      indexes = []
-      indexesByKind.set(kind, indexes)
-    }
+    const indexes = indexesByKind.getOrInsertComputed(kind, () => [])
     let index = indexes.find((each) => each >= earliest)
     if (index === undefined) {
       index = segments.push([]) - 1

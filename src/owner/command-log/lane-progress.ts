@@ -67,11 +67,7 @@ export class LaneProgress {
 
   add(tracked: TrackedEntry): void {
     const name = tracked.entry.lane
-    let lane = this.#lanes.get(name)
-    if (lane === undefined) {
-      lane = new Deque()
-      this.#lanes.set(name, lane)
-    }
+    const lane = this.#lanes.getOrInsertComputed(name, () => new Deque())
     lane.push(tracked)
     if (this.#skipped.size > 0) this.#skipped.delete(name)
   }

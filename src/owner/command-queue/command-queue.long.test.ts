@@ -20,7 +20,6 @@ import { accept, type App, command, defineApp, HeadraceError } from '../../entri
 import type { CommandMessage, Settled } from '../../link/contract.ts'
 import type { QueueEngine, QueueTopic } from '../../components/queue/contract.ts'
 import { partitionOf } from '../../components/queue/partition.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { timedOut, withTimeout } from '../../std/async/timeout.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { validateCommand } from '../admission/validate.ts'
@@ -252,8 +251,8 @@ describe('a command in a queue', () => {
   it('is validated again concurrently with the rest of its batch, if it was accepted but its input is now refused', async () => {
     const at = await place()
     const calls = new Map<string, number>()
-    const delivered = deferred<void>()
-    const together = deferred<void>()
+    const delivered = Promise.withResolvers<void>()
+    const together = Promise.withResolvers<void>()
     const { app, applied } = await checking(at, async (text) => {
       const times = (calls.get(text) ?? 0) + 1
       calls.set(text, times)
@@ -280,7 +279,7 @@ describe('a command in a queue', () => {
     const at = await place()
     const engine = at.engine()
     const { topic } = at
-    const silent = deferred<void>()
+    const silent = Promise.withResolvers<void>()
     let calls = 0
     const call = (): Promise<void> => {
       calls += 1
@@ -351,8 +350,8 @@ describe('a command in a queue', () => {
   })
 
   it('is looked up in home again if it is resent during a lookup', async () => {
-    const lookups: Deferred<Map<string, never>>[] = []
-    const outcomes = () => lookups[lookups.push(deferred()) - 1]?.promise
+    const lookups: PromiseWithResolvers<Map<string, never>>[] = []
+    const outcomes = () => lookups[lookups.push(Promise.withResolvers()) - 1]?.promise
     const home = { waitingAmong: async () => new Map(), outcomes } as unknown as Home
     const inFlight = new InFlightCommands({
       home,
@@ -485,7 +484,7 @@ describe('a command in a queue', () => {
     }
     const checked = await validateCommand(commands, options, sent)
     const take = (): Promise<Settled> => {
-      const { promise, resolve, reject } = deferred<Settled>()
+      const { promise, resolve, reject } = Promise.withResolvers<Settled>()
       queue.add(checked, sent, { settled: resolve, kept: () => {}, refused: reject })
       return promise
     }

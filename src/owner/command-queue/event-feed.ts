@@ -153,12 +153,7 @@ export class EventFeed implements Feed<QueuedEvent> {
   }
 
   #bufferOf(topic: string): TopicBuffer {
-    let buffer = this.#buffers.get(topic)
-    if (buffer === undefined) {
-      buffer = { events: [], characters: 0, rereadAfter: null }
-      this.#buffers.set(topic, buffer)
-    }
-    return buffer
+    return this.#buffers.getOrInsertComputed(topic, () => ({ events: [], characters: 0, rereadAfter: null }))
   }
 }
 

@@ -2,7 +2,6 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { codeOf } from '../../../test/support/apps.ts'
 import type { QueuedEvent } from '../../home/contract.ts'
 import type { NewMessage, QueueEngine } from '../../components/queue/contract.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import type { ErrorCode } from '../../std/errors/error-table.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { EventHome } from './event-feed.ts'
@@ -14,20 +13,20 @@ const skipEvents: EventHome['skipEvents'] = async (_topics, after) => after
 
 it('deletes every published event, including an event that is published while a deletion is in progress', async () => {
   let events = [eventOf(1, 'quick'), eventOf(2, 'slow')]
-  const forgetting: Deferred<void>[] = []
+  const forgetting: PromiseWithResolvers<void>[] = []
   const home: EventHome = {
     skipEvents,
     markEvents,
     events: async (limit, after = 0) => events.filter(({ n }) => n > after).slice(0, limit),
     async deleteEvents(numbers) {
       const deleted = new Set(numbers)
-      const forgotten = deferred<void>()
+      const forgotten = Promise.withResolvers<void>()
       forgetting.push(forgotten)
       await forgotten.promise
       events = events.filter(({ n }) => !deleted.has(n))
     },
   }
-  const slow = deferred<void>()
+  const slow = Promise.withResolvers<void>()
   const engine = {
     declare: async ({ name }: { readonly name: string }) => ({
       name,
@@ -60,7 +59,7 @@ it('lets no event overtake an earlier event of its key whose publication has fai
       events = events.filter(({ n }) => !numbers.includes(n))
     },
   }
-  const first = deferred<void>()
+  const first = Promise.withResolvers<void>()
   const published: string[] = []
   let calls = 0
   const append = async (messages: readonly NewMessage[]) => {
@@ -158,7 +157,7 @@ describe('while the event queue cannot be opened,', () => {
   })
 
   it('a relay that has been closed publishes nothing when the queue becomes available', async () => {
-    const declaring = deferred<void>()
+    const declaring = Promise.withResolvers<void>()
     const published = vi.fn()
     const engine = { declare: () => declaring.promise.then(() => ({ append: published })) } as unknown as QueueEngine
     const home = {

@@ -8,7 +8,6 @@ import { type QueueLease, type QueueMessage, type QueueTopic, sharedPartition } 
 import { startLeaseRenewal } from '../../components/queue/consumer/lease-renewal.ts'
 import { LeaseCalls } from '../../components/queue/consumer/lease-calls.ts'
 import { checkConsumerLimits, type ConsumerLimits } from '../../components/queue/options.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { abortable } from '../abortable-wait.ts'
@@ -86,7 +85,7 @@ export class KeylessCommandRouter {
         if (messages.length > 0) onMessages()
         for (let index = 0; index < messages.length && !signal.aborted; index++) {
           const message = messages[index] as QueueMessage
-          const ended = deferred<void>()
+          const ended = Promise.withResolvers<void>()
           detach(taking.track(ended.promise))
           const delivery = deliveryOf(lease, calls, message, signal, ended.resolve)
           if (!(await this.#tryAdmit(message, delivery, newestOfSameCommand(messages, index)))) {

@@ -5,12 +5,11 @@ import { expect, it } from 'vitest'
 import { afterTest, collectEvents, startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { sqlite, sqliteQueue } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 
 it('leaves a message in the queue without a warning if its validation fails after the app has stopped', async () => {
   const dataDir = temporaryFolder()
   const file = join(dataDir, 'queue.sqlite')
-  const [began, validation] = [deferred<void>(), deferred<never>()]
+  const [began, validation] = [Promise.withResolvers<void>(), Promise.withResolvers<never>()]
   const validate = () => {
     began.resolve()
     return validation.promise

@@ -1,6 +1,5 @@
 /** Tests what an owner may do with the command queue while it does not know whether another node has replaced it. */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { Lifetime } from '../../std/async/lifetime.ts'
 import { OwnershipCheck } from './ownership-check.ts'
@@ -14,11 +13,11 @@ describe('a command from another node', () => {
   function owner() {
     const stop = new Lifetime()
     onTestFinished(() => stop.end())
-    const polls: Deferred<void>[] = []
+    const polls: PromiseWithResolvers<void>[] = []
     const still = new OwnershipCheck(
       { isOwned: async () => true },
       () => {
-        const poll = deferred<void>()
+        const poll = Promise.withResolvers<void>()
         polls.push(poll)
         return poll.promise
       },

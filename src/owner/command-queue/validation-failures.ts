@@ -40,8 +40,7 @@ export class ValidationFailures {
    * infinity if every validation has failed for longer than `failingMsMax`.
    */
   recordFailure(command: string, messageId: string, now: number): number {
-    const validations = this.#byCommand.get(command) ?? { passed: 0, failingSince: null, failedAt: now }
-    this.#byCommand.set(command, validations)
+    const validations = this.#byCommand.getOrInsertComputed(command, () => ({ passed: 0, failingSince: null, failedAt: now }))
     const previous = this.#byMessage.get(messageId)
     // A failure after such a long time is the start of a new outage.
     if (previous === undefined && now - validations.failedAt > failingMsMax) validations.failingSince = null

@@ -18,7 +18,6 @@
 import { type AnyCommand, reject } from '../../app/command.ts'
 import { databasesIn } from '../../app/table.ts'
 import { isRefusedStatement, type Violation } from '../../databases/failure-contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import type { Command } from '../command-state.ts'
 import { toDeadLetter, type RetryDecision, unwantedRejectionError } from './retry-policy.ts'
@@ -91,7 +90,7 @@ export class ConstraintViolations {
   }
 
   refusedTrialsOf(position: number): Set<string> {
-    return entryOf(this.#refusedTrials, position, () => new Set())
+    return this.#refusedTrials.getOrInsertComputed(position, () => new Set())
   }
 
   hasRefusedTrial({ position }: { readonly position: number }): boolean {

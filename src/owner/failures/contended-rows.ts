@@ -132,8 +132,7 @@ export function createRowAccesses(
       })
       continue
     }
-    const known = byKey.get(rows.key.join()) ?? { key: rows.key, keys: [] }
-    byKey.set(rows.key.join(), known)
+    const known = byKey.getOrInsertComputed(rows.key.join(), () => ({ key: rows.key, keys: [] }))
     for (const key of rows.keys) known.keys.push(key)
   }
   for (const [name, { key, keys }] of byKey) {

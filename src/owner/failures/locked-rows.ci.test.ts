@@ -11,7 +11,6 @@ import { newDatabase } from '../../../test/support/shared-servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 
@@ -126,7 +125,7 @@ it.skipIf(missing !== null)(outlasting, { timeout: 60_000 }, async () => {
   const participant = await bank.connect()
   await participant.migrate()
   await participant.close()
-  const begun = deferred<void>()
+  const begun = Promise.withResolvers<void>()
   const wait = command('wait', {
     input,
     key: ({ name }) => name,

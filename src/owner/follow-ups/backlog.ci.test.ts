@@ -9,7 +9,6 @@ import { postgres } from '../../entries/postgres.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { noCounts } from '../../home/contract.ts'
 import { accept, command, defineApp, followUp } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { TcpProxy } from '../../../test/support/tcp-proxy.ts'
 import { Backlog } from '../backlog/backlog.ts'
 import { entryOf } from '../command-state.ts'
@@ -47,7 +46,7 @@ test.skipIf(serverMissing('postgres') !== null)('a follow-up that waits for an u
   const participant = await server.connect()
   await participant.migrate()
   await participant.close()
-  const [remoteRan, localRan] = [deferred<void>(), deferred<void>()]
+  const [remoteRan, localRan] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const input = z.object({})
   const remote = command('remote', {
     input,

@@ -95,8 +95,7 @@ export class CancelSampler implements CancelChecker {
   }
 
   check(cancel: PlainCancel): void {
-    const sampling = this.#byCommand.get(cancel.command) ?? { lookups: 0, nextAt: 0, finding: null }
-    this.#byCommand.set(cancel.command, sampling)
+    const sampling = this.#byCommand.getOrInsertComputed(cancel.command, () => ({ lookups: 0, nextAt: 0, finding: null }))
     const cancelledAt = performance.now()
     if (cancelledAt < sampling.nextAt) return
     // A command may cancel several kinds of follow-up, of which only one is in another partition.

@@ -15,7 +15,6 @@ import type { Definition } from '../../app/definition.ts'
 import { applyLane, isOutgoingLane, outgoingLane, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import type { Partition, PartitionLogState } from '../../home/partition-contract.ts'
 import type { FollowUpPage } from '../../link/partition-contract.ts'
-import { type Deferred, deferred } from '../../std/async/deferred.ts'
 import { detach } from '../../std/async/detach.ts'
 import type { Lifetime } from '../../std/async/lifetime.ts'
 import { retry } from '../../std/async/retry.ts'
@@ -78,7 +77,7 @@ export class CrossPartition {
   /** The state as the most recently planned commit would leave it. */
   #planned: Omit<ExchangeState, 'log'>
   #isStateStored = false
-  readonly #incoming = new Map<FollowUpPage, Deferred<void>>()
+  readonly #incoming = new Map<FollowUpPage, PromiseWithResolvers<void>>()
   readonly #busyTargets = new Set<number>()
   /** The numbers of the rows that their targets have confirmed. */
   readonly #delivered: number[] = []
@@ -116,7 +115,7 @@ export class CrossPartition {
     const { partition, lifetime, wake } = this.#dependencies
     if (lifetime.isClosed) throw new HeadraceError('stopping')
     if (page.generation !== partition.generation || page.to !== partition.index) throw new HeadraceError('not-ready')
-    const confirmation = deferred<void>()
+    const confirmation = Promise.withResolvers<void>()
     this.#incoming.set(page, confirmation)
     wake()
     return confirmation.promise

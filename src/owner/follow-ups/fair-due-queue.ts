@@ -7,7 +7,6 @@
  * again when the tenant runs low. A tenant's rows thus keep their order.
  */
 import type { FollowUpStore, LanePlace, StoredFollowUp } from '../../home/follow-up-contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { type DueFollowUp, DueQueue, pageBytesMax, pageRowsMax, sizeOf } from './due-queue.ts'
 
 /** The tenants divide this many rows, and `pageBytesMax`. A share is at least one row, and at most one page. */
@@ -113,7 +112,7 @@ export class FairDueQueue extends DueQueue {
     const usages = new Map<string, Usage>()
     return rows.filter((row) => {
       const { rows = 0, bytes = 0, skipped = null } = this.#tenants.get(row.tenant) ?? {}
-      const usage = entryOf(usages, row.tenant, () => ({ rows, bytes }))
+      const usage = usages.getOrInsertComputed(row.tenant, () => ({ rows, bytes }))
       const fits = (skipped === null || refilled.has(row.tenant)) && isBelowShare(usage, tenantCount)
       if (fits) Object.assign(usage, { rows: usage.rows + 1, bytes: usage.bytes + sizeOf(row) })
       else this.#skip(row.tenant, placeOf(row))
@@ -129,7 +128,7 @@ export class FairDueQueue extends DueQueue {
   }
 
   #tenantOf(name: string): Tenant {
-    return entryOf(this.#tenants, name, () => ({ items: new Set(), rows: 0, bytes: 0, skipped: null }))
+    return this.#tenants.getOrInsertComputed(name, () => ({ items: new Set(), rows: 0, bytes: 0, skipped: null }))
   }
 
   override hasUnread(now: number): boolean {

@@ -2,6 +2,7 @@
  * Validates what a command sends and cancels, and converts its follow-ups to their stored form. A follow-up is checked
  * as if it were due now, so that a mistake fails the sending command instead of a command that runs days later.
  */
+import { isDate } from 'node:util/types'
 import { cancelCommand, routingValueBytesMax } from '../../app/cancel-command.ts'
 import type { Accepted, AnyCommand } from '../../app/command.ts'
 import type { FollowUp, RoutedCancel } from '../../app/follow-up.ts'
@@ -11,7 +12,6 @@ import { byTenant, partitionOfValue, routingPrefixOf, routingValueIn, routingVal
 import type { Entry } from '../../home/contract.ts'
 import { applyLane, type FollowUpFailure, outgoingLane, rootOf, type StoredFollowUp } from '../../home/follow-up-contract.ts'
 import type { Partition } from '../../home/partition-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { describeType } from '../../std/options/arguments.ts'
 import { findUnknownName } from '../../std/options/option-names.ts'

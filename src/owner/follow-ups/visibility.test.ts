@@ -4,10 +4,9 @@ import { z } from 'zod'
 import { temporaryFolder } from '../../../test/support/apps.ts'
 import { RemoteDatabase } from '../../../test/support/server-homes.ts'
 import { accept, command, defineApp, followUp } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 
 it('delays only the calls that the unfinished batch has sent', async () => {
-  const [began, released] = [deferred<void>(), deferred<void>()]
+  const [began, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const wallet = new RemoteDatabase('wallet', (participant) => {
     const commit = participant.commitPrepared.bind(participant)
     const commitPrepared = async (gid: string) => {

@@ -4,7 +4,6 @@ import { startForTest, temporaryFolder } from '../../../test/support/apps.ts'
 import { openDatabase } from '../../../test/support/tables.ts'
 import { sqlite } from '../../entries/sqlite.ts'
 import { accept, command, defineApp, query, reject, table } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { startHall, testLiveQueries } from '../../../test/support/owner/live/conformance.ts'
 
 testLiveQueries('sqlite')
@@ -12,7 +11,7 @@ testLiveQueries('sqlite')
 /** The first load of 'held' stops after its read, until the test releases it. */
 async function startHeldLoad(read = ({ seat }: { seat: { count(where: object): unknown } }): unknown => seat.count({ event: 3 })) {
   const hall = await startHall('sqlite')
-  const [hasRead, release] = [deferred<void>(), deferred<void>()]
+  const [hasRead, release] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   hall.reads.set('held', async (tables) => {
     const result = await read(tables)
     hasRead.resolve()

@@ -4,7 +4,6 @@ import type { Tables } from '../../app/table.ts'
 import type { DatabaseHandle, ReadDatabase } from '../../databases/contract.ts'
 import type { Condition } from '../../databases/selection-contract.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { checkLiveSchema, type DeclaredTable } from '../tables/schemas.ts'
 import { type LiveSchema, LiveSchemas } from './live-schemas.ts'
 import { columnTagOf, type Equality, type Read, type Tag, tableTagOf, valueTagOf } from './tags.ts'
@@ -23,7 +22,7 @@ export function createReadRecorders(
     const known = schemas.peek(table)
     if (known !== undefined && known.schema !== null && known.expiresAt > performance.now()) return known
     const name = liveNameOf(table)
-    return entryOf(reading, name, () => schemas.read(table, databaseOf(table.database.name)).finally(() => reading.delete(name)))
+    return reading.getOrInsertComputed(name, () => schemas.read(table, databaseOf(table.database.name)).finally(() => reading.delete(name)))
   }
   return async (tables) => {
     const described = new Map<DeclaredTable, TableSchema>()

@@ -11,7 +11,6 @@ import { serverDatabaseOf } from '../../databases/server-database.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { type Command, databasesOf } from '../command-state.ts'
 import type { DeclaredTable } from '../tables/schemas.ts'
 import { LiveSchemas, schemaFreshMs } from './live-schemas.ts'
@@ -57,9 +56,9 @@ export class TableKnowledge {
     this.#schemas = new LiveSchemas(databases)
     const listed = new Set([...commands.values()].flatMap(({ options }) => options.writes ?? []))
     const live = liveTablesOf(queries)
-    for (const ofDatabase of groupBy(databases, locationOf).values()) {
+    for (const ofDatabase of Map.groupBy(databases, locationOf).values()) {
       if (!live.some(isIn(ofDatabase))) continue
-      for (const handles of groupBy(ofDatabase, serverDatabaseOf).values()) {
+      for (const handles of Map.groupBy(ofDatabase, serverDatabaseOf).values()) {
         const here = { live: live.filter(isIn(handles)), listed: [...listed].filter(isIn(handles)) }
         const others = live.filter(isIn(ofDatabase.filter((handle) => !handles.includes(handle))))
         const [tables, ofOtherUrls] = [here.live.map(this.#liveTableOf, this), others.map(this.#liveTableOf, this)]

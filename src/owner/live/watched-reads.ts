@@ -2,7 +2,6 @@
  * Finds the watched results that a change may affect (`tags.ts`), without looking at the others. The reads of one table
  * with equalities on the same columns form a *group*, which has an index of values for each column.
  */
-import { entryOf } from '../../std/collections/entry-of.ts'
 import type { Change, Equality, Read, Tag } from './tags.ts'
 
 interface WatchedRead {
@@ -47,18 +46,14 @@ export class WatchedReads {
   #groupOf(table: Tag, equalities: readonly Equality[]): Group {
     const columns = equalities.map(([column]) => column)
     const create = (): Group => ({ all: new Set(), byColumn: new Map(columns.map((column) => [column, new Map()])) })
-    return entryOf(
-      entryOf(this.#groups, table, () => new Map()),
-      columns.join(),
-      create,
-    )
+    return this.#groups.getOrInsertComputed(table, () => new Map()).getOrInsertComputed(columns.join(), create)
   }
 }
 
 function add({ all, byColumn }: Group, read: WatchedRead): void {
   all.add(read)
   for (const [column, values] of read.equalities)
-    for (const value of values) entryOf(byColumn.get(column) as Map<Tag, Set<WatchedRead>>, value, () => new Set()).add(read)
+    for (const value of values) (byColumn.get(column) as Map<Tag, Set<WatchedRead>>).getOrInsertComputed(value, () => new Set()).add(read)
 }
 
 function remove({ all, byColumn }: Group, read: WatchedRead): void {

@@ -7,7 +7,6 @@
  */
 import type { AnyCommand } from '../../app/command.ts'
 import type { ColumnSchema, TableSchema } from '../../databases/table-contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { cascadeFrom, cascadeInto, type RelatedChange } from '../tables/cascades.ts'
 import { type Binding, type PredictedRow, sharesRows } from '../tables/bound-tables.ts'
 import { rowAfter, type Write, type WriteListener, type WriteShape } from '../tables/row-writes.ts'
@@ -62,11 +61,7 @@ export class WriteRecorder {
   #recordWrite(write: Write, before: PredictedRow | null | undefined, listsWrites: boolean): void {
     const { shape, values } = write
     const byShape = this.#byShape[listsWrites ? 1 : 0]
-    let tables = byShape.get(shape)
-    if (tables === undefined) {
-      tables = this.#recordShape(shape, listsWrites)
-      byShape.set(shape, tables)
-    }
+    const tables = byShape.getOrInsertComputed(shape, () => this.#recordShape(shape, listsWrites))
     if (tables.length === 0) return
     const { table, method } = shape
     const old = method === 'insert' ? null : before
@@ -126,7 +121,7 @@ export class WriteRecorder {
   }
 
   #columnsOf({ tag, columns }: LiveTable): Set<CoveredColumn> {
-    return entryOf(this.#written, tag, () => new Set(columns.map((column) => ({ ...column, values: new Set<Tag>() }))))
+    return this.#written.getOrInsertComputed(tag, () => new Set(columns.map((column) => ({ ...column, values: new Set<Tag>() }))))
   }
 }
 

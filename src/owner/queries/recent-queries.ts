@@ -1,6 +1,5 @@
 /** Sums up the calls of each query over the last 50 to 60 seconds. All times are on the monotonic clock. */
 import type { QueryActivity } from '../../link/history-contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { RollingWindow } from '../../std/collections/rolling-window.ts'
 import { rounded } from '../../std/text/format.ts'
 
@@ -15,7 +14,7 @@ export class RecentQueries {
   }
 
   record(query: string, now: number, ms: number, ok: boolean): void {
-    add(entryOf(this.#window.at(now), query, noCalls), { calls: 1, failed: ok ? 0 : 1, totalMs: ms, maxMs: ms })
+    add(this.#window.at(now).getOrInsertComputed(query, noCalls), { calls: 1, failed: ok ? 0 : 1, totalMs: ms, maxMs: ms })
   }
 
   /** Returns the slowest query first. */
@@ -23,7 +22,7 @@ export class RecentQueries {
     const { periods, overMs } = this.#window.read(now)
     const seconds = Math.max(1, overMs / 1_000)
     const sums = new Map<string, Calls>()
-    for (const period of periods) for (const [query, calls] of period) add(entryOf(sums, query, noCalls), calls)
+    for (const period of periods) for (const [query, calls] of period) add(sums.getOrInsertComputed(query, noCalls), calls)
     return [...sums]
       .map(([query, { calls, failed, totalMs, maxMs }]) => ({
         query,

@@ -25,11 +25,7 @@ export class ResultCache {
   }
 
   get<Result>(query: string, key: string, load: () => Promise<Result>, options: GetOptions): Promise<Result> {
-    let results = this.#byQuery.get(query)
-    if (results === undefined) {
-      results = this.#cache.namespace(query)
-      this.#byQuery.set(query, results)
-    }
+    const results = this.#byQuery.getOrInsertComputed(query, () => this.#cache.namespace(query))
     return results.get(key, load, options)
   }
 

@@ -3,14 +3,13 @@
  * columns share one `BoundTable`, and therefore one row cache. A later segment with the same commands takes over the
  * tables, once nothing of the earlier segment can use them any more.
  */
+import { isDate } from 'node:util/types'
 import type { AnyCommand } from '../../app/command.ts'
 import type { Database, Row } from '../../databases/contract.ts'
 import { preciseIsoText } from '../../std/precise-dates.ts'
 import { type ColumnSchema, type Predicted, type TableSchema, unknown } from '../../databases/table-contract.ts'
 import type { Batch } from '../../home/contract.ts'
-import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { Fallback } from '../batch/cost-accounting.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
 import { cascadeFrom, cascadeInto } from './cascades.ts'
@@ -51,7 +50,7 @@ export class BoundTables {
     this.#unbatchedFallback = unbatchedFallbackOf(tables)
     // A fixed order keeps the text of the statement the same, so that the server can reuse its plan.
     const schemasOf = (own: readonly BoundTable[]) => own.map(({ schema }) => schema).sort((a, b) => (a.name < b.name ? -1 : 1))
-    this.#byDatabase = [...groupBy(tables, ({ databaseName }) => databaseName).values()].map((own) => ({
+    this.#byDatabase = [...Map.groupBy(tables, ({ databaseName }) => databaseName).values()].map((own) => ({
       tables: own,
       schemas: schemasOf(own),
     }))
@@ -85,8 +84,7 @@ export class BoundTables {
     for (const command of commands) {
       try {
         for (const declared of Object.values(command.options.tables ?? {})) {
-          const database = databases.get(declared.database.name) ?? batch.database(declared.database.name)
-          databases.set(declared.database.name, database)
+          const database = databases.getOrInsertComputed(declared.database.name, () => batch.database(declared.database.name))
           const schema = await schemas.of(declared, database, runAlone)
           described.set(declared, {
             declared,
@@ -160,13 +158,13 @@ interface DescribedTable extends Pick<BoundTable, 'database' | 'catalog' | 'sche
 
 function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTable> {
   const bound = new Map<DeclaredTable, BoundTable>()
-  for (const ofDatabase of groupBy(described, ({ database }) => database).values()) {
+  for (const ofDatabase of Map.groupBy(described, ({ database }) => database).values()) {
     const tables: BoundTable[] = []
     const schemas = ofDatabase.map(({ schema }) => schema)
     const withPolicy = ofDatabase.find(
       ({ schema, declared }) => schema.readsOtherRows === true && declared.options.triggersSet === undefined,
     )
-    for (const ofTable of groupBy(ofDatabase, ({ schema }) => schema.identity).values()) {
+    for (const ofTable of Map.groupBy(ofDatabase, ({ schema }) => schema.identity).values()) {
       // A declaration without key columns allows only inserts, so it can share the row cache of any other declaration.
       const anyKey = ofTable.find(({ declared }) => declared.keyColumns.length > 0)?.declared.keyColumns ?? []
       const isWritten = ofTable.some(({ declared }) => declared.options.readOnly !== true)
@@ -175,7 +173,7 @@ function bind(described: readonly DescribedTable[]): Map<DeclaredTable, BoundTab
       const locks = ({ declared, schema }: DescribedTable): boolean =>
         schema.hasRowSecurity === true || schema.isView === true ? declared.options.readOnly !== true : isWritten
       const keyOf = ({ declared: { keyColumns } }: DescribedTable): readonly string[] => (keyColumns.length > 0 ? keyColumns : anyKey)
-      const byKey = groupBy(ofTable, (each) => `${locks(each)} ${keyOf(each)}`)
+      const byKey = Map.groupBy(ofTable, (each) => `${locks(each)} ${keyOf(each)}`)
       for (const same of byKey.values()) {
         const table = boundTable(same, keyOf(same[0]), locks(same[0]))
         const { name } = table.schema

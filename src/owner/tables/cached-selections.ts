@@ -5,8 +5,6 @@
  * before and after the write. A selection is answered by its own result, or by its group's read-ahead (`read-ahead.ts`).
  */
 import type { Row } from '../../databases/contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { BoundTable } from './bound-table.ts'
 import { idOf, type PredictedRow, spellingOf } from './bound-tables.ts'
 import { readAheadOf } from './read-ahead.ts'
@@ -80,8 +78,8 @@ export class CachedSelections {
   /** Chooses what to read for these requests. `isRerun` is true once handlers may ask differently because of other commands. */
   plan(requests: readonly SelectionFilter[], isRerun: boolean): PlannedRead[] {
     const planned: PlannedRead[] = []
-    for (const [group, ofGroup] of groupBy(requests, (filter) => this.#groupOf(filter))) {
-      for (const [shape, ofShape] of groupBy(ofGroup, (filter) => filter.shape)) {
+    for (const [group, ofGroup] of Map.groupBy(requests, (filter) => this.#groupOf(filter))) {
+      for (const [shape, ofShape] of Map.groupBy(ofGroup, (filter) => filter.shape)) {
         const distinct = [...new Map(ofShape.map((filter) => [filter.text, filter])).values()] as [SelectionFilter, ...SelectionFilter[]]
         const earlier = isRerun ? [...group.exact.values()].find(({ result }) => result.filter.shape === shape) : undefined
         const hasMoved = (earlier !== undefined || group.ahead.has(shape)) && distinct.some((filter) => this.peek(filter) === undefined)
@@ -149,9 +147,13 @@ export class CachedSelections {
     const names = Object.keys(values)
     const id = idOf(this.#table, names, values)
     const columns = id === null ? [] : names
-    const { groups, used } = entryOf(this.#indexes, columns.join('\0'), () => ({ columns, groups: new Map(), used: new Set<string>() }))
+    const { groups, used } = this.#indexes.getOrInsertComputed(columns.join('\0'), () => ({
+      columns,
+      groups: new Map(),
+      used: new Set<string>(),
+    }))
     for (const name of filter.columns) used.add(name)
-    const group = entryOf(groups, id ?? spellingOf(names, values), () => new Group())
+    const group = groups.getOrInsertComputed(id ?? spellingOf(names, values), () => new Group())
     this.#groups.set(filter, group)
     return group
   }

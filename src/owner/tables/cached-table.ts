@@ -9,7 +9,6 @@
  * from `nextId`, because the other transaction may have inserted a higher one.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { type BoundTable, reliesOnLocks } from './bound-table.ts'
 import { CachedSelections } from './cached-selections.ts'
 import { idOf, literalOf, nameOf, type PredictedRow, spellingOf } from './bound-tables.ts'
@@ -185,7 +184,7 @@ export class CachedTable {
     const ids = this.#receive(rows, wave)
     const areNamed = !ids.includes(null) && new Set(ids).size === ids.length
     return rows.map((row, index) => {
-      if (!areNamed) return entryOf(this.#unnamedRows, spellingOf(Object.keys(row), row), () => row)
+      if (!areNamed) return this.#unnamedRows.getOrInsertComputed(spellingOf(Object.keys(row), row), () => row)
       this.#storeRow(ids[index] as string, row, wave)
       return this.rows.get(ids[index] as string) as PredictedRow
     })

@@ -2,10 +2,10 @@
  * Gives a lower bound for the time that `default now()` stores in a new row. The time itself is unknown, but it is
  * certain to be later than an hour ago, which keeps a count of the last hour batched.
  */
+import { isDate } from 'node:util/types'
 import type { Row } from '../../databases/contract.ts'
 import type { Condition, Selection } from '../../databases/selection-contract.ts'
 import { type TimeDefault, unknown } from '../../databases/table-contract.ts'
-import { isDate } from '../../std/date.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { PredictedRow } from './bound-tables.ts'
 

@@ -7,7 +7,6 @@
  * may be pending. After a check, the settings that triggers have made are undone. The session also forgets its last
  * generated id, so a check precedes a command whose trigger may read that id.
  */
-import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
 import { idOf } from './bound-tables.ts'
 import type { Write } from './row-writes.ts'
@@ -61,7 +60,7 @@ export class DeferredCheckPoints {
     this.#added.add(table)
     for (const link of table.links) {
       if (link.child !== table) continue
-      const keys = entryOf(this.#referenced, link, () => new Set<string | null>())
+      const keys = this.#referenced.getOrInsertComputed(link, () => new Set<string | null>())
       const key = isRelated && method !== 'upsert' ? {} : parentKeyOf(link, write)
       if (key !== null) keys.add(idOf(link.parent, link.parentColumns, key))
     }

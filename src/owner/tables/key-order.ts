@@ -4,8 +4,8 @@
  * Numbers and times are ordered by value, also if they are read as strings. Text is ordered by UTF-16 code units. A
  * column with values of several types is ordered as in SQLite: null, numbers, text, bytes. NaN follows all numbers.
  */
+import { isDate } from 'node:util/types'
 import type { TableSchema } from '../../databases/table-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { microsecondsOf, preciseIsoText } from '../../std/precise-dates.ts'
 import { type StringType, stringTypeOf } from '../../std/string-columns.ts'
 import type { PredictedRow } from './bound-tables.ts'

@@ -5,7 +5,6 @@
  * another database are still prepared, and not visible. The next statement there must wait for that branch. On MySQL,
  * a write or a locking read of `tables` does, but not every statement of a trigger. PostgreSQL skips such a new row in any case.
  */
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { BoundTable } from './bound-table.ts'
 
 /** Sets `spansDatabases`, given the tables of one command. */
@@ -17,7 +16,7 @@ export function markIfSpanning(tables: readonly BoundTable[]): void {
 export function preparedWaitOf(tables: readonly BoundTable[]): (() => Promise<unknown>) | null {
   const waiting = tables.filter(({ spansDatabases, catalog }) => spansDatabases && catalog.awaitPrepared !== undefined)
   if (waiting.length === 0) return null
-  const byDatabase = [...groupBy(waiting, ({ database }) => database)]
+  const byDatabase = [...Map.groupBy(waiting, ({ database }) => database)]
   const usedBy = (own: readonly BoundTable[]) => (own.some(mayUseAnyTable) ? null : own.map(({ schema }) => schema))
   return () => Promise.all(byDatabase.map(async ([database, own]) => own[0].catalog.awaitPrepared?.(database, usedBy(own))))
 }

@@ -13,7 +13,6 @@
  * A *blind* write changes a stored row that the run has not locked. A *time* is the number of writes that the run had made.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable } from './bound-table.ts'
 import { idOf, nameOf } from './bound-tables.ts'
 import { idTextOf } from './reserved-ids.ts'
@@ -134,7 +133,7 @@ export class MissingRows {
 
   /** Records an id from `nextId`, which a row may have all the same if it was inserted with an explicit id. */
   recordId(table: BoundTable, id: SqlValue, time: number): void {
-    const known = entryOf(this.#tables, table, () => new KnownRows())
+    const known = this.#tables.getOrInsertComputed(table, () => new KnownRows())
     known.idsAt = (known.idsAt ?? new Map()).set(String(id), time)
     if (table.key.length === 1) this.#recordIfReserved(table, known, { [table.idColumn]: id }, String(id))
   }
@@ -150,7 +149,7 @@ export class MissingRows {
   }
 
   #record(table: BoundTable, values: Row, isMissing: boolean, time: number, id = idOf(table, table.key, values)): KnownRows {
-    const known = entryOf(this.#tables, table, () => new KnownRows())
+    const known = this.#tables.getOrInsertComputed(table, () => new KnownRows())
     const name = nameOf(table, values, id)
     if (!isMissing) known.lock(name, time)
     else if (time < (known.lockedAt.get(name) ?? Number.POSITIVE_INFINITY)) {
@@ -165,7 +164,9 @@ export class MissingRows {
     const { shape, values, id } = write
     const { table } = shape
     const known =
-      table.isSerializable || table.key.length === 0 ? this.#tables.get(table) : entryOf(this.#tables, table, () => new KnownRows())
+      table.isSerializable || table.key.length === 0
+        ? this.#tables.get(table)
+        : this.#tables.getOrInsertComputed(table, () => new KnownRows())
     const sent = known === undefined || shape.method === 'insert' ? write : this.#forKnownRows(write, known, time)
     if (sent === null) return null
     if (known !== undefined && sent.shape.method !== 'insert') known.hasChangedRows = true

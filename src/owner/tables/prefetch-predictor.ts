@@ -9,7 +9,6 @@
  * them.
  */
 import type { Row, SqlValue } from '../../databases/contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { Lookup } from './lookups.ts'
 import type { SpeculativeRun } from './speculative-run.ts'
@@ -76,4 +75,4 @@ export class PrefetchPredictor {
 const byTables = new WeakMap<object, PrefetchPredictor>()
 
 /** The predictions last as long as the `BoundTables` that they refer to, which a failed segment does not leave. */
-export const predictorOf = (tables: object): PrefetchPredictor => entryOf(byTables, tables, () => new PrefetchPredictor())
+export const predictorOf = (tables: object): PrefetchPredictor => byTables.getOrInsertComputed(tables, () => new PrefetchPredictor())

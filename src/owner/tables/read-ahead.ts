@@ -5,8 +5,8 @@
  * takes the next free row. Reading exactly those rows would cost one round trip for each command. So a *read-ahead* has more
  * rows, and conditions that cover all requests so far.
  */
+import { isDate } from 'node:util/types'
 import type { Condition } from '../../databases/selection-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { findRowsMax } from './read-arguments.ts'
 import { SelectionFilter, isRange, type Test } from './selection-filter.ts'
 

@@ -1,8 +1,8 @@
 /** Checks the arguments of `find` and `count`, and turns them into a selection (`databases/selection-contract.ts`). */
+import { isDate } from 'node:util/types'
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { Condition, Operator, OrderColumn, Selection } from '../../databases/selection-contract.ts'
 import type { NonNull } from '../../databases/table-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { describeType, typeTagOf } from '../../std/options/arguments.ts'
 
 export const findRowsMax = 10_000

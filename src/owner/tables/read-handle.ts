@@ -3,12 +3,12 @@
  * arguments of each call. If the table has a `ColumnMapping`, the handler's *names* are properties. Everything behind the
  * handle sees only columns and their stored values.
  */
+import { isDate } from 'node:util/types'
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import type { Selection } from '../../databases/selection-contract.ts'
 import { copyDate } from '../../std/precise-dates.ts'
 import { allowUnawaited } from '../../databases/sql/database-method-calls.ts'
 import type { TableSchema } from '../../databases/table-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { describeType, typeTagOf } from '../../std/options/arguments.ts'

@@ -13,7 +13,6 @@ import { failedCalls, type Violation } from '../../databases/failure-contract.ts
 import type { Batch } from '../../home/contract.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { isOutage, runAgain, runLater } from '../failures/retry-policy.ts'
 import type { BoundTable } from './bound-table.ts'
 import { nameOf } from './bound-tables.ts'
@@ -78,7 +77,7 @@ export class Reruns {
       const verdict = isRowLost ? 'lost' : isChecked ? await verdictOn(doubt, context) : 'unchecked'
       if (verdict === 'valid') continue
       if (isChecked && table.schema.isLockable !== false) this.#lockedEarly.add(table.id)
-      const keys = entryOf(this.#keysToLock, table.id, () => new Map<string, Row>())
+      const keys = this.#keysToLock.getOrInsertComputed(table.id, () => new Map<string, Row>())
       const known = keys.size + this.#unchecked.size
       for (const row of [...missing, ...blindWrites.map(({ values }) => values)]) {
         keys.set(nameOf(table, row), keyOf(table, row))

@@ -10,7 +10,6 @@
  * higher one, because ids must rise. A handler whose SQL then needs a new id in every run is refused.
  */
 import type { Row } from '../../databases/contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { runAgain } from '../failures/retry-policy.ts'
 import type { BoundTable } from './bound-table.ts'
@@ -67,7 +66,7 @@ export class ReservedIds {
     const gap = collisions === 0 ? 0 : gapMin * 4 ** (collisions - 1)
     const { catalog, database, schema, idColumn } = table
     if (catalog.lowestIdFrom === undefined) return idValue(await reserve(table, gap, () => (this.#collision = table)))
-    const ids = entryOf(this.#tables, table, () => new TableIds())
+    const ids = this.#tables.getOrInsertComputed(table, () => new TableIds())
     const reused = passed.get(table.id)?.[ids.given.length]
     if (reused !== undefined)
       this.#check(

@@ -6,8 +6,6 @@
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import type { Fallback } from '../batch/cost-accounting.ts'
 import { CachedTable } from './cached-table.ts'
 import type { BoundTable } from './bound-table.ts'
@@ -64,7 +62,7 @@ export class RowCache {
 
   readonly prefetch = (table: BoundTable, where: Row): void => {
     const id = idOf(table, table.key, where)
-    if (id !== null) entryOf(this.#prefetched, table, () => new Map<string, Row>()).set(id, where)
+    if (id !== null) this.#prefetched.getOrInsertComputed(table, () => new Map<string, Row>()).set(id, where)
   }
 
   /** True if the row has an id that the command with this index has got from `nextId`. */
@@ -97,7 +95,7 @@ export class RowCache {
       const filters: SelectionFilter[] = []
       const groupOf = (lookup: Lookup): string =>
         lookup.kind === 'get' && (lookup.id === null || cache.readsAlone) ? textOf(lookup) : lookup.kind
-      for (const lookups of groupBy(cache.requested, groupOf).values()) {
+      for (const lookups of Map.groupBy(cache.requested, groupOf).values()) {
         const distinct = () => [...new Map(lookups.map((lookup) => [lookup.id, lookup])).values()]
         if (lookups[0].kind === 'id') reservations.push([table, distinct()])
         else if (lookups[0].kind === 'get') reads.push(this.#read(table, distinct(), waitsForWriters))
@@ -216,7 +214,7 @@ export class RowCache {
   }
 
   #cacheOf(table: BoundTable): CachedTable {
-    return this.#tables.get(table) ?? entryOf(this.#tables, table, () => new CachedTable(table))
+    return this.#tables.get(table) ?? this.#tables.getOrInsertComputed(table, () => new CachedTable(table))
   }
 
   #cacheFor({ kind, table }: Lookup): CachedTable {

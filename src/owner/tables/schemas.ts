@@ -59,9 +59,7 @@ export class TableSchemas {
   /** All declarations of a table share the result, which `clear` keeps. */
   insertTimesOf({ database }: DeclaredTable, { identity }: TableSchema): InsertTimes {
     const key = `${database.name} ${identity}`
-    const times = this.#insertTimes.get(key) ?? new InsertTimes()
-    this.#insertTimes.set(key, times)
-    return times
+    return this.#insertTimes.getOrInsertComputed(key, () => new InsertTimes())
   }
 
   clear(): void {

@@ -2,11 +2,11 @@
  * Evaluates a selection in memory. Every answer may be *uncertain*, which is written as null: only the database knows the
  * value of a column, or only the database can compare it. A column that a row lacks counts as such a value.
  */
+import { isDate } from 'node:util/types'
 import type { Condition, Operator, OrderColumn, Selection } from '../../databases/selection-contract.ts'
 import { compareRanks } from '../../databases/sql/ranks.ts'
 import { columnsIn } from '../../databases/sql/selection-clauses.ts'
 import { type ColumnSchema, type NonNull, type Predicted, unknown } from '../../databases/table-contract.ts'
-import { isDate } from '../../std/date.ts'
 import type { BoundTable } from './bound-table.ts'
 import { foldedValue, literalOf, type PredictedRow } from './bound-tables.ts'
 import { earliestDefaultOf } from './default-time-bounds.ts'

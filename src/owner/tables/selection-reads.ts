@@ -2,7 +2,6 @@
 import type { Row } from '../../databases/contract.ts'
 import type { Selection } from '../../databases/selection-contract.ts'
 import { countEach, selectEach } from '../../databases/sql/selections.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { BoundTable } from './bound-table.ts'
 import type { PlannedRead } from './cached-selections.ts'
 import type { CachedTable } from './cached-table.ts'
@@ -72,7 +71,7 @@ export function readSelections(
     }
   }
 
-  const statements = [...groupBy(planned, ({ filter, aheadOf }) => `${filter.shape} ${aheadOf?.[0].shape}`).values()].slice(
+  const statements = [...Map.groupBy(planned, ({ filter, aheadOf }) => `${filter.shape} ${aheadOf?.[0].shape}`).values()].slice(
     0,
     statementsMax,
   )
@@ -102,6 +101,6 @@ async function selectTogether(table: BoundTable, wheres: readonly Row[], waitsFo
   const columns = Object.keys(wheres[0] as Row)
   const rows = await select(table, wheres, findRowsMax + 1, waitsForWriters)
   const ids = wheres.map((where) => idOf(table, columns, where))
-  const [wanted, byId] = [new Set(ids), groupBy(rows, (row) => idOf(table, columns, row))]
+  const [wanted, byId] = [new Set(ids), Map.groupBy(rows, (row) => idOf(table, columns, row))]
   return rows.length <= findRowsMax && [...byId.keys()].every((id) => wanted.has(id)) ? ids.map((id) => byId.get(id) ?? []) : null
 }

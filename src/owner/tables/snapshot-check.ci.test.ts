@@ -8,7 +8,6 @@ import { partitionOfValue } from '../../app/routing.ts'
 import { serverMissing } from '../../../test/support/dev-servers/servers.ts'
 import { postgres } from '../../entries/postgres.ts'
 import { accept, command, defineApp, type Row, table } from '../../entries/index.ts'
-import { deferred } from '../../std/async/deferred.ts'
 
 const missing = serverMissing('postgres')
 const rooms = 'create table if not exists room (id int not null primary key, n int); insert into room values (1, 0) on conflict do nothing'
@@ -74,7 +73,7 @@ describe.skipIf(missing !== null)(`above read committed${skipSuffix(missing)}`, 
 
   it('lets only one of two partitions book under the lock of a parent at repeatable read', async () => {
     const { shop, runExternal } = await openShop('repeatable read')
-    const [started, haveStarted] = [new Set(), deferred<void>()]
+    const [started, haveStarted] = [new Set(), Promise.withResolvers<void>()]
     const book = command('book', {
       input: z.object({ id: z.int() }),
       key: ({ id }) => id,

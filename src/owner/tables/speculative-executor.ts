@@ -15,7 +15,6 @@
 import { setMaxListeners } from 'node:events'
 import { handlerTimeoutError } from '../../app/user-code-timeout.ts'
 import { ioTimeout } from '../../std/async/io-timeout.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { Command } from '../command-state.ts'
 import type { CostAccounting, Fallback } from '../batch/cost-accounting.ts'
 import { DeferredCheckPoints } from './deferred-check-points.ts'
@@ -266,7 +265,7 @@ export class SpeculativeExecutor {
   }
 
   #startTimers(runs: readonly SpeculativeRun[]): (() => void)[] {
-    return [...groupBy(runs, ({ command }) => this.host.timeoutMsOf(command))].map(([ms, timed]) =>
+    return [...Map.groupBy(runs, ({ command }) => this.host.timeoutMsOf(command))].map(([ms, timed]) =>
       ioTimeout(ms, () => {
         const timeoutOf = ({ entry }: SpeculativeRun): Error => handlerTimeoutError(`run of command '${entry.command}'`, ms)
         const timedOut = timed.filter((run) => !run.isOver)

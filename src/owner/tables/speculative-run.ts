@@ -7,13 +7,12 @@
  * calls. The handler's steps therefore interleave in the same way whether its rows come from memory or from the
  * database.
  */
+import { isDate } from 'node:util/types'
 import type { Submitted } from '../../app/command.ts'
 import type { Row } from '../../databases/contract.ts'
 import type { Selection } from '../../databases/selection-contract.ts'
 import { copyDate } from '../../std/precise-dates.ts'
 import { type Predicted, unknown } from '../../databases/table-contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
-import { isDate } from '../../std/date.ts'
 import type { Command } from '../command-state.ts'
 import type { Fallback } from '../batch/cost-accounting.ts'
 import { rowsIn, TableAccess, warnOfLateUse } from './table-access.ts'
@@ -250,7 +249,7 @@ export class SpeculativeRun extends TableAccess {
       // The database would not refuse an id that a trigger's row has taken.
       if (table.schema.rewritesWrites === true) return this.#fallBack('own-write', table)
       this.#generatedIds ??= new Map()
-      entryOf(this.#generatedIds, table, () => new Set<string>()).add(String(found))
+      this.#generatedIds.getOrInsertComputed(table, () => new Set<string>()).add(String(found))
     }
     if (kind === 'id')
       return table.schema.sequences !== null || own.every((write) => this.#isBelow(write, found))

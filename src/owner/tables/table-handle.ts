@@ -1,8 +1,8 @@
 /** The table object that a command's handler receives. It adds the writes to `read-handle.ts`, and passes each call to a `TableAccess`. */
+import { isDate } from 'node:util/types'
 import type { ColumnMapping, MappedColumn } from '../../app/column-mapping.ts'
 import type { Row, SqlValue } from '../../databases/contract.ts'
 import { unknown } from '../../databases/table-contract.ts'
-import { isDate } from '../../std/date.ts'
 import { describeType } from '../../std/options/arguments.ts'
 import type { TableAccess } from './table-access.ts'
 import type { BoundTable } from './bound-table.ts'

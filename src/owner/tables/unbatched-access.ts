@@ -16,7 +16,6 @@ import { tablesOf } from './table-handle.ts'
 import type { Batch } from '../../home/contract.ts'
 import type { BoundTable } from './bound-table.ts'
 import { type Binding, idOf } from './bound-tables.ts'
-import { deferred } from '../../std/async/deferred.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { ambiguousNameError, type CheckContext, type Reruns, refuseSeveralPaths } from './reruns.ts'
 import { awaitPreparedIds, preparedWaitOf } from './locks-across-databases.ts'
@@ -135,7 +134,7 @@ function mayAffect({ shape, id }: Write, { kind, table, where }: ReadCall): bool
 }
 
 class UnbatchedAccess extends TableAccess {
-  readonly end = deferred<{ readonly result: unknown; readonly hasFailed: boolean }>()
+  readonly end = Promise.withResolvers<{ readonly result: unknown; readonly hasFailed: boolean }>()
   /** The statements that the handler does not await. They never reject, because the batch records their failures. */
   readonly statements: Promise<void>[] = []
   /** For each call on a table with two names: the table, if the search path has hidden it. */

@@ -6,7 +6,6 @@
  */
 import type { Database, Row } from '../../databases/contract.ts'
 import { type ColumnSchema, type Predicted, unknown } from '../../databases/table-contract.ts'
-import { entryOf } from '../../std/collections/entry-of.ts'
 import type { BoundTable, ForeignKeyLink } from './bound-table.ts'
 import { historyOf, mayHideChange, type RowHistory } from './change-marks.ts'
 import { idOf, type PredictedRow } from './bound-tables.ts'
@@ -35,14 +34,14 @@ export class WriteBuffer {
 
   /** Locks the write's row before the writes since the last barrier are sent. */
   lockFirst({ shape, values, id }: Write): void {
-    entryOf(this.#unlocked, shape.table, () => new Map<unknown, Row>()).set(id ?? values, values)
+    this.#unlocked.getOrInsertComputed(shape.table, () => new Map<unknown, Row>()).set(id ?? values, values)
   }
 
   /** `before` is the row before the write, if it is known. */
   push(write: Write, before?: PredictedRow | null): void {
     const { shape, id } = write
     if (isBarrier(shape)) this.#mergeable.clear()
-    const indexes = entryOf(this.#mergeable, shape.table, () => new Map<string, LastWrite>())
+    const indexes = this.#mergeable.getOrInsertComputed(shape.table, () => new Map<string, LastWrite>())
     const last = id === null ? undefined : indexes.get(id)
     if (last !== undefined && shape.method === 'add' && this.#passUpdate(write, last)) return
     if (id === null) indexes.clear()
@@ -165,7 +164,7 @@ class StatementPlan {
     const references = shape.createsRows ? this.#referencesOf(write) : []
     let index = this.#lastOfShape.get(shape) ?? -1
     const { catalog, database } = shape.table
-    const hidden = catalog.hidesChildTables === true ? entryOf(this.#hidden, database, () => new HiddenChildOrder()) : undefined
+    const hidden = catalog.hidesChildTables === true ? this.#hidden.getOrInsertComputed(database, () => new HiddenChildOrder()) : undefined
     // Deletes cannot conflict with each other, so they may share a statement.
     const mayShare = hidden?.mayShare(write) ?? shape.method === 'delete'
     let after = Math.max(this.#mustFollow(write, index, mayShare), hidden?.mustFollow(write, mayShare ? index : null) ?? -1)
@@ -214,7 +213,7 @@ class StatementPlan {
     const { table } = write.shape
     const references: Reference[] = []
     for (const link of table.links) {
-      const { child, parent } = entryOf(this.#links, link, () => ({ child: new LastUse(), parent: new LastUse() }))
+      const { child, parent } = this.#links.getOrInsertComputed(link, () => ({ child: new LastUse(), parent: new LastUse() }))
       if (link.parent === table) references.push({ own: parent, other: child, id: suppliedParentId(link, write) })
       const wanted = link.child === table ? parentKeyOf(link, write) : null
       if (wanted !== null) references.push({ own: child, other: parent, id: idOf(link.parent, link.parentColumns, wanted) })
@@ -223,7 +222,7 @@ class StatementPlan {
   }
 
   #useOf(table: BoundTable): TableUse {
-    return entryOf(this.#tables, table, () => new TableUse())
+    return this.#tables.getOrInsertComputed(table, () => new TableUse())
   }
 }
 

@@ -9,7 +9,6 @@ import { type Finding, finding } from '../../link/doctor-report-contract.ts'
 import type { PartitionView } from '../../link/partition-contract.ts'
 import { databasesOperation } from '../../operate/doctor/database-probes.ts'
 import { resultOf } from '../../std/attention-sources.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { errorMessage } from '../../std/errors/thrown-values.ts'
 import { change, type Owners } from './owners.ts'
 
@@ -74,8 +73,8 @@ export function findingOperations(owners: Owners, databases: readonly DatabaseHa
 /** Reports equal findings once, and names their partitions unless all have passed. `lists` has one entry per partition. */
 function mergeFindings(lists: readonly (readonly Finding[])[]): Finding[] {
   const all = lists.flatMap((findings, partition) => findings.map((each) => ({ each, partition })))
-  return [...groupBy(all, ({ each }) => `${each.check} ${each.level}`).values()].flatMap((ofCheck) => {
-    const groups = [...groupBy(ofCheck, ({ each }) => each.found).values()]
+  return [...Map.groupBy(all, ({ each }) => `${each.check} ${each.level}`).values()].flatMap((ofCheck) => {
+    const groups = [...Map.groupBy(ofCheck, ({ each }) => each.found).values()]
     const omitted = new Set(groups.slice(findingsMax).flatMap((same) => same.map(({ partition }) => partition)))
     const merged = groups.slice(0, findingsMax).map((same): Finding => {
       const [{ each }] = same

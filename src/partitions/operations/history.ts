@@ -16,7 +16,6 @@ import { rounded } from '../../std/text/format.ts'
 import { hotKeysMax } from '../../operate/history/activity.ts'
 import { withFlow } from '../../operate/history/flow.ts'
 import { newestFirst } from '../../operate/history/rejections.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
 import { lowestHead, type OwnerRequest, type Owners, type RequestOptions, sumOf } from './owners.ts'
 
@@ -75,7 +74,7 @@ async function flowSteps(owners: Owners, search: StepSearch): Promise<FoundSteps
 async function rejectedFollowUps(owners: Owners, filter: RejectionFilter): Promise<RejectionList> {
   const { responses, missingPartitions } = await askAvailable(owners, (owner) => owner.rejectedFollowUps(filter))
   const all = responses.flatMap(({ kinds }) => kinds).sort((a, b) => b.lastAt - a.lastAt)
-  const kinds = [...groupBy(all, ({ command, code }) => `${command}/${code}`).values()]
+  const kinds = [...Map.groupBy(all, ({ command, code }) => `${command}/${code}`).values()]
   return {
     since: responses.length === 0 ? Date.now() : Math.max(...responses.map(({ since }) => since)),
     kinds: kinds.map((same) => ({ ...same[0], count: sumOf(same, ({ count }) => count) })),
@@ -136,7 +135,7 @@ function mergeActivities(all: readonly Activity[], ownQueries: readonly QueryAct
     hotKeys.map((key) => ({ ...key, share: (key.share * sumOf(commands, rateOf)) / (rate || 1) })),
   )
   const commands = [
-    ...groupBy(
+    ...Map.groupBy(
       all.flatMap((each) => each.commands),
       ({ command }) => command,
     ),
@@ -149,7 +148,7 @@ function mergeActivities(all: readonly Activity[], ownQueries: readonly QueryAct
     p99Ms: highestOf(same.map(({ p99Ms }) => p99Ms)),
     performMs: meanOf(same, ({ performMs }) => performMs, rateOf),
   }))
-  const queries = [...groupBy([...ownQueries, ...all.flatMap((each) => each.queries)], ({ query }) => query)].map(([query, same]) => ({
+  const queries = [...Map.groupBy([...ownQueries, ...all.flatMap((each) => each.queries)], ({ query }) => query)].map(([query, same]) => ({
     query,
     perSecond: rounded(sumOf(same, rateOf)),
     meanMs: meanOf(same, ({ meanMs }) => meanMs, rateOf) ?? 0,

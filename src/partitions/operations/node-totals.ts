@@ -7,7 +7,6 @@ import type { Operations, OwnerStatus } from '../../link/contract.ts'
 import type { OwnerHealthMetrics } from '../../link/health-contract.ts'
 import { Coalescer } from '../../std/async/coalescer.ts'
 import { withTimeout } from '../../std/async/timeout.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import type { LocalPartition } from '../local-partition.ts'
 import type { NodePartitions } from '../node-partitions.ts'
 import { sumOf } from './owners.ts'
@@ -48,18 +47,21 @@ export function totalCounts<Counts extends HomeCounts>(all: readonly Counts[]): 
 
 const maxOf = <Item>(items: readonly Item[], read: (item: Item) => number): number => Math.max(0, ...items.map(read))
 
-export const totalStatus = (all: readonly OwnerStatus[]): Omit<OwnerStatus, 'state' | 'reason'> => ({
-  inFlight: sumOf(all, ({ inFlight }) => inFlight),
-  expectedWaitMs: maxOf(all, ({ expectedWaitMs }) => expectedWaitMs),
-  counts: totalCounts(all.map(({ counts }) => counts)),
-  cache: all.length === 0 ? null : addUp(all.map(({ cache }) => cache ?? {})),
-})
+export function totalStatus(all: readonly OwnerStatus[]): Omit<OwnerStatus, 'state' | 'reason'> {
+  const caches = all.flatMap(({ cache }) => cache ?? [])
+  return {
+    inFlight: sumOf(all, ({ inFlight }) => inFlight),
+    expectedWaitMs: maxOf(all, ({ expectedWaitMs }) => expectedWaitMs),
+    counts: totalCounts(all.map(({ counts }) => counts)),
+    cache: caches.length === 0 ? null : addUp(caches),
+  }
+}
 
 /** Rates and counts are added up. Each age and each limit is that of the worst partition, because alerts use them. */
 export function totalHealth(all: readonly OwnerHealthMetrics[]): OwnerHealthMetrics | null {
   if (all.length === 0) return null
   const groups = <Item>(read: (each: OwnerHealthMetrics) => readonly Item[], keyOf: (item: Item) => string) => [
-    ...groupBy(all.flatMap(read), keyOf).values(),
+    ...Map.groupBy(all.flatMap(read), keyOf).values(),
   ]
   const followUps = all.map((each) => each.followUps)
   const logs = all.flatMap(({ log }) => log ?? [])

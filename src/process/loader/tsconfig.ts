@@ -48,9 +48,7 @@ export class Tsconfigs {
   }
 
   #read(file: string): Tsconfig {
-    const config = this.#byFile.get(file) ?? readTsconfig(file)
-    this.#byFile.set(file, config)
-    return config
+    return this.#byFile.getOrInsertComputed(file, () => readTsconfig(file))
   }
 }
 

@@ -1,12 +1,11 @@
 import { expect, it } from 'vitest'
-import { type Deferred, deferred } from './deferred.ts'
 import { endOfTurn, Coalescer } from './coalescer.ts'
 
 /** Creates a coalescer whose rounds the test finishes manually, by settling the entries of `begun`. */
 function byHand(gather?: () => Promise<unknown>) {
-  const begun: Deferred<string>[] = []
+  const begun: PromiseWithResolvers<string>[] = []
   const rounds = new Coalescer(() => {
-    const round = deferred<string>()
+    const round = Promise.withResolvers<string>()
     begun.push(round)
     return round.promise
   }, gather)
@@ -29,7 +28,7 @@ it('serves all calls that arrive during a round with one next round, even if the
 })
 
 it('includes a call in the upcoming round if the call arrives during the gather phase', async () => {
-  const gathered = deferred<void>()
+  const gathered = Promise.withResolvers<void>()
   const { rounds, begun } = byHand(() => gathered.promise)
   const first = rounds.run()
   await endOfTurn()

@@ -1,6 +1,5 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest'
 import { HealthProbe, SustainedFailure } from './health-probe.ts'
-import { deferred } from './deferred.ts'
 import { Lifetime } from './lifetime.ts'
 
 beforeEach(() => void vi.useFakeTimers())
@@ -11,7 +10,7 @@ afterEach(() => void vi.useRealTimers())
  * errors, depending on `failureMode`.
  */
 function watched(failureMode: 'silent' | 'refuses', silent: string | null = 'It is silent.') {
-  let recovery: ReturnType<typeof deferred<void>> | null = null
+  let recovery: ReturnType<typeof Promise.withResolvers<void>> | null = null
   const probe = async (): Promise<void> => {
     if (recovery !== null && failureMode === 'refuses') throw new Error('It refuses.')
     await recovery?.promise
@@ -21,7 +20,7 @@ function watched(failureMode: 'silent' | 'refuses', silent: string | null = 'It 
     recovery?.resolve()
     recovery = null
   }
-  return { lifetime, healthProbe: new HealthProbe(lifetime, probe, silent), down: () => (recovery = deferred()), up }
+  return { lifetime, healthProbe: new HealthProbe(lifetime, probe, silent), down: () => (recovery = Promise.withResolvers()), up }
 }
 
 test.each(['silent', 'refuses'] as const)(

@@ -1,6 +1,5 @@
 import { getEventListeners } from 'node:events'
 import { afterEach, describe, expect, test, vi } from 'vitest'
-import { deferred } from './deferred.ts'
 import { Lifetime } from './lifetime.ts'
 
 const open = () => new Lifetime(() => new Error('closed'))
@@ -42,7 +41,7 @@ describe('close', () => {
 
   test('refuses new calls and waits for running calls, including a call that closes the lifetime itself', async () => {
     const lifetime = open()
-    const work = deferred<number>()
+    const work = Promise.withResolvers<number>()
     let isClosed = false
     const call = lifetime.call(() => {
       void lifetime.close().then(() => (isClosed = true))
@@ -58,7 +57,7 @@ describe('close', () => {
 
   test('also waits for work that tracked work starts during the close, and ignores failures of tracked work', async () => {
     const lifetime = open()
-    const later = deferred<void>()
+    const later = Promise.withResolvers<void>()
     const fail = () => {
       void lifetime.track(later.promise)
       throw new Error('no')
@@ -93,7 +92,7 @@ describe('close', () => {
 describe('untilClosed', () => {
   test('rejects when the lifetime closes, and releases a result that arrives later', async () => {
     const lifetime = open()
-    const opening = deferred<string>()
+    const opening = Promise.withResolvers<string>()
     const back = vi.fn()
     const waiting = lifetime.untilClosed(opening.promise, back)
     lifetime.end()
@@ -138,7 +137,7 @@ describe('timers', () => {
     vi.useFakeTimers()
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     const lifetime = open()
-    const first = deferred<void>()
+    const first = Promise.withResolvers<void>()
     const action = vi.fn().mockReturnValueOnce(first.promise)
     const cancel = lifetime.every(10, 'busy', action)
     await vi.advanceTimersByTimeAsync(55)
@@ -153,7 +152,7 @@ describe('timers', () => {
 
   test('close() waits for a timer action that is running', async () => {
     const lifetime = open()
-    const began = deferred<void>()
+    const began = Promise.withResolvers<void>()
     let isDone = false
     lifetime.after(0, 'busy', async () => {
       began.resolve()

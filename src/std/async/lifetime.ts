@@ -14,7 +14,6 @@
  */
 import { setMaxListeners } from 'node:events'
 import { InFlightMap } from '../collections/in-flight-map.ts'
-import { deferred } from './deferred.ts'
 import { detach, reportDefect } from './detach.ts'
 import { isThenable } from './thenable.ts'
 import { withCancellation, type Release } from './timeout.ts'
@@ -69,7 +68,7 @@ export class Lifetime {
   async call<T>(work: () => Promise<T>): Promise<T> {
     this.throwIfClosed()
     // Track the call before starting it, because the synchronous part of `work` may already call `close()`.
-    const done = deferred<void>()
+    const done = Promise.withResolvers<void>()
     detach(this.track(done.promise))
     try {
       return await work()
@@ -131,7 +130,7 @@ export class Lifetime {
    */
   close(shutdown: () => PromiseLike<unknown> | undefined = () => this.settled()): Promise<void> {
     if (this.#closed !== null) return this.#closed
-    const closed = deferred<void>()
+    const closed = Promise.withResolvers<void>()
     this.#closed = closed.promise
     this.#abortController?.abort(this.#closedError())
     for (const end of this.#closeListeners.values()) {

@@ -71,11 +71,6 @@ export class SemaphoresByName {
   }
 
   of(name: string): Semaphore {
-    let semaphore = this.#byName.get(name)
-    if (semaphore === undefined) {
-      semaphore = new Semaphore(this.#max)
-      this.#byName.set(name, semaphore)
-    }
-    return semaphore
+    return this.#byName.getOrInsertComputed(name, () => new Semaphore(this.#max))
   }
 }

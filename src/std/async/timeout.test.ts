@@ -1,6 +1,5 @@
 import { getEventListeners } from 'node:events'
 import { expect, it } from 'vitest'
-import { deferred } from './deferred.ts'
 import { aborted, timedOut, withAbort, withTimeout } from './timeout.ts'
 
 it("withTimeout returns a result that arrives in time, and otherwise timedOut or the caller's fallback", async () => {
@@ -16,8 +15,8 @@ it("withTimeout returns a result that arrives in time, and otherwise timedOut or
 })
 
 it('withTimeout releases a result only if it arrives after the timeout', async () => {
-  const back = deferred<string>()
-  const slow = deferred<string>()
+  const back = Promise.withResolvers<string>()
+  const slow = Promise.withResolvers<string>()
   expect(await withTimeout(Promise.resolve('in time'), 10_000, undefined, back.resolve)).toBe('in time')
   expect(await withTimeout(slow.promise, 1, undefined, back.resolve)).toBe(timedOut)
   slow.resolve('too late')

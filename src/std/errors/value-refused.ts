@@ -1,5 +1,5 @@
 /** The error with which every SQL engine refuses a value. */
-import { isDate } from '../date.ts'
+import { isDate } from 'node:util/types'
 import { HeadraceError } from './errors.ts'
 
 /** For a value that no database can store, such as undefined, NaN or a list. `where` names the column or the parameter. */

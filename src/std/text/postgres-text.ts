@@ -8,7 +8,7 @@
  * Values of type numeric, dates without a time, JSON and all types without a parser are returned as the text that
  * PostgreSQL prints, so no information is lost.
  */
-import { isDate } from '../date.ts'
+import { isDate } from 'node:util/types'
 import { HeadraceError } from '../errors/errors.ts'
 import { valueRefusedError } from '../errors/value-refused.ts'
 import { infiniteDate, isInfiniteDate, preciseIsoText, withMicroseconds } from '../precise-dates.ts'

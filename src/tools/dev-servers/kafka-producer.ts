@@ -6,7 +6,6 @@ import { Cluster, type Session } from '../../connections/kafka/cluster.ts'
 import { kafkaUrl } from '../../connections/kafka/url.ts'
 import { describeTopics, leaderOf, type Partition, partitionsIn } from '../../components/log/kafka/topics.ts'
 import { HeadraceError } from '../../std/errors/errors.ts'
-import { groupBy } from '../../std/collections/group-by.ts'
 import { partitionHash } from '../../std/hash.ts'
 import { retry } from '../../std/async/retry.ts'
 
@@ -60,7 +59,7 @@ export class KafkaProducer {
         value: Buffer.from(body),
         headers: new Map(Object.entries(headers).map(([name, value]) => [Buffer.from(name), Buffer.from(value)])),
       }))
-      for (const [leader, leaderRecords] of groupBy(records, ({ partition }) => leaderOf(partitions[partition] as Partition))) {
+      for (const [leader, leaderRecords] of Map.groupBy(records, ({ partition }) => leaderOf(partitions[partition] as Partition))) {
         const response = await this.session.call(leader, (api) =>
           api.send('produce', -1, timeoutMs / 2, leaderRecords, { producerEpoch: -1, firstSequence: -1 }),
         )
@@ -75,9 +74,9 @@ export class KafkaProducer {
   }
 
   #partitionsOf(topic: string): Promise<Partition[]> {
-    const cached = this.#partitions.get(topic) ?? describeTopics(this.session, [topic]).then((described) => partitionsIn(described, topic))
-    this.#partitions.set(topic, cached)
-    return cached
+    return this.#partitions.getOrInsertComputed(topic, () =>
+      describeTopics(this.session, [topic]).then((described) => partitionsIn(described, topic)),
+    )
   }
 
   #retry<T>(topic: string, call: () => Promise<T>): Promise<T> {

@@ -3,7 +3,6 @@ import type { Definition } from '../../../dist/app/definition.js'
 import { giveUp, type PerformContext, retryLater } from '../../../dist/entries/index.js'
 import type { PerformRunner } from '../../../dist/link/perform-contract.js'
 import { callPerform } from '../../../dist/owner/follow-ups/perform-call.js'
-import { entryOf } from '../../../dist/std/collections/entry-of.js'
 import { currentProcess, type Process, world } from '../world.ts'
 import { callTimeoutMs } from './commands.ts'
 import type { Task } from './tasks.ts'
@@ -40,7 +39,7 @@ export class Service {
     // A killed process still runs to the end of its current event, but nothing that it sends leaves the host.
     if (!alive) return new Promise(() => {})
     const { label, callFails = 0, callError } = task
-    const earlier = entryOf(this.#callsByLabel, label, () => [])
+    const earlier = this.#callsByLabel.getOrInsertComputed(label, () => [])
     const fails = earlier.length < callFails
     const isLate = fails && random.chance(0.3)
     const receipt = fails && !isLate ? null : this.calls.length

@@ -9,7 +9,6 @@ import { unavailableMsMax } from '../../../dist/link/contract.js'
 import { forward } from '../../../dist/link/forward.js'
 import type { PartitionLaunch, PartitionProcess } from '../../../dist/partitions/contract.js'
 import { openPartition } from '../../../dist/partitions/open-partition.js'
-import { deferred } from '../../../dist/std/async/deferred.js'
 import { HeadraceError } from '../../../dist/std/errors/errors.js'
 import { type OwnerHost, type OwnerProcess, type PreviousOwner, startOwnerProcess } from '../owner-process.ts'
 import { currentProcess, type Process, world } from '../world.ts'
@@ -47,7 +46,11 @@ export class PartitionProcesses {
     const agent = currentProcess()
     const { index } = launch.partition
     const path = `${agentPath}/${index}/${this.startCount++}`
-    const [started, failure, exited] = [deferred<void>(), deferred<HeadraceError>(), deferred<void>()]
+    const [started, failure, exited] = [
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<HeadraceError>(),
+      Promise.withResolvers<void>(),
+    ]
     let child: OwnerProcess | undefined
     let link: LinkClient | undefined
     let isStopping = false

@@ -7,7 +7,6 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { HeadraceError } from '../../../src/std/errors/errors.ts'
 import { FencedError, type Fenceable } from '../../../src/components/lock/contract.ts'
-import { deferred } from '../../../src/std/async/deferred.ts'
 import { createRandom } from '../../../src/std/random.ts'
 import { testSeed as seed } from '../random-seed.ts'
 import type { TestRunner } from './lock-conformance.ts'
@@ -230,7 +229,7 @@ export function fenceConformance({ describe, it }: TestRunner, name: string, har
       for (const ending of ['fails', 'returns']) {
         it(`does not execute a write that the caller sends after its callback ${ending}`, async () => {
           const [before, after] = [newName(), newName()]
-          const ended = deferred<void>()
+          const ended = Promise.withResolvers<void>()
           let straggler = Promise.resolve()
           const fenced = harness.fenced(withTokens([before, 1]), async (registers) => {
             await registers.write(before, 1)

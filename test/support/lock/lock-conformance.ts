@@ -9,7 +9,6 @@ import { HeadraceError } from '../../../src/std/errors/errors.ts'
 import { timedOut, withTimeout } from '../../../src/std/async/timeout.ts'
 import { type LockAnswer, type LockEngine, type LockRequest, readWriteLimit } from '../../../src/components/lock/contract.ts'
 import { createLocks, type Locks } from '../../../src/components/lock/locks.ts'
-import { type Deferred, deferred } from '../../../src/std/async/deferred.ts'
 import { createRandom } from '../../../src/std/random.ts'
 import { testSeed as seed } from '../random-seed.ts'
 
@@ -42,8 +41,8 @@ const newKey = (): string => `conformance:${process.pid}:${Date.now().toString(3
 /** Calls the engine directly. It generates an id for each acquisition, and records the grants that the engine pushes. */
 class Client {
   readonly engine: LockEngine
-  readonly #pushes = new Map<string, Deferred<number>>()
-  readonly #breaks = new Map<string, Deferred<void>>()
+  readonly #pushes = new Map<string, PromiseWithResolvers<number>>()
+  readonly #breaks = new Map<string, PromiseWithResolvers<void>>()
   /** The ids of the acquisitions for which the engine has pushed a grant, in order of arrival. */
   readonly pushed: string[] = []
   #count = 0
@@ -102,12 +101,12 @@ class Client {
     return this.#break(id).promise
   }
 
-  #push(id: string): Deferred<number> {
-    return getOrCreate(this.#pushes, id, deferred<number>)
+  #push(id: string): PromiseWithResolvers<number> {
+    return getOrCreate(this.#pushes, id, Promise.withResolvers<number>)
   }
 
-  #break(id: string): Deferred<void> {
-    return getOrCreate(this.#breaks, id, deferred<void>)
+  #break(id: string): PromiseWithResolvers<void> {
+    return getOrCreate(this.#breaks, id, Promise.withResolvers<void>)
   }
 }
 

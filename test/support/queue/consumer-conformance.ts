@@ -5,7 +5,6 @@
 import assert from 'node:assert/strict'
 import { inspect } from 'node:util'
 import { pause } from '../../../src/std/async/backoff.ts'
-import { deferred } from '../../../src/std/async/deferred.ts'
 import { blockEventLoop } from '../process-pause.ts'
 import type { Delivery } from '../../../src/components/queue/message.ts'
 import { type ConsumerHarness, type Member, type QueueRunner, fixtureFor } from './fixture.ts'
@@ -83,7 +82,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
       'handle messages without a key concurrently, in any process that has free handlers',
       withFixture(async ({ member, publish }) => {
         const [one, two] = [await member(), await member()]
-        const gate = deferred<void>()
+        const gate = Promise.withResolvers<void>()
         const running = [0, 0]
         const work = (memberIndex: number) => async (): Promise<void> => {
           running[memberIndex] = (running[memberIndex] ?? 0) + 1
@@ -102,7 +101,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
       'leave messages without a key that they cannot start yet to a consumer that joins later',
       withFixture(async ({ member, publish }) => {
         const [one, two] = [await member(), await member()]
-        const gate = deferred<void>()
+        const gate = Promise.withResolvers<void>()
         const running = [0, 0]
         const work = (memberIndex: number) => async (): Promise<void> => {
           running[memberIndex] = (running[memberIndex] ?? 0) + 1
@@ -132,7 +131,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
       'use every free handler for messages without a key, even while other handlers are slow',
       withFixture(async ({ member, publish }) => {
         const { run } = await member()
-        const gate = deferred<void>()
+        const gate = Promise.withResolvers<void>()
         const done = new Set<number>()
         await run(
           async ({ value }) => {
@@ -206,7 +205,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
           await publish(200, keyOf)
           const times = new Map<number, number>()
           const crashing = await member()
-          const readyToCrash = deferred<void>()
+          const readyToCrash = Promise.withResolvers<void>()
           await crashing.run(
             async ({ value }) => {
               // The handler of one message never finishes. The later messages are handled regardless.
@@ -319,7 +318,7 @@ export function consumerConformance({ describe, it, itAlone = it }: QueueRunner,
     itAlone(
       'keep their leases after a process pause if no other consumer has claimed them',
       withFixture(async ({ member, publish, depth }) => {
-        const gate = deferred<void>()
+        const gate = Promise.withResolvers<void>()
         const calls = { begun: 0, done: 0 }
         const leaseTtlMs = 800
         const work = async (): Promise<void> => {

@@ -10,7 +10,6 @@ import { jobHeader } from '../../../src/components/queue/reused-message-ids.ts'
 import type { Delivery } from '../../../src/components/queue/message.ts'
 import { addToOutbox, startOutboxRelay } from '../../../src/components/queue/outbox/outbox.ts'
 import { createQueue } from '../../../src/components/queue/queue.ts'
-import { deferred } from '../../../src/std/async/deferred.ts'
 import { timedOut, withTimeout } from '../../../src/std/async/timeout.ts'
 import { waitMs, until } from '../assertions.ts'
 import type { TestRunner } from '../lock/lock-conformance.ts'
@@ -136,7 +135,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       const done: string[] = []
       const once = inbox.once(({ id }) => void done.push(id))
       await once(delivery({ topic, id: 'a', epoch: 1 }))
-      const gate = deferred<void>()
+      const gate = Promise.withResolvers<void>()
       const ownTransaction = transact(async (database) => {
         await gate.promise
         return inbox.fresh(database, [delivery({ topic, partition: 1, id: 'b', epoch: 1 })])
@@ -170,7 +169,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
     if (harness.concurrent) {
       it('runs the handler once, and fails neither consumer, when two consumers receive the same message concurrently', async () => {
         const topic = newName()
-        const both = deferred<void>()
+        const both = Promise.withResolvers<void>()
         let begun = 0
         let calls = 0
         const consumers = [harness.transact(), harness.transact()].map((transact) =>
@@ -198,8 +197,8 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       it('makes a consumer that takes over wait for a running handler, and then skips the processed message', async () => {
         const [mine, theirs] = [harness.transact(), harness.transact()]
         const topic = newName()
-        const begun = deferred<void>()
-        const gate = deferred<void>()
+        const begun = Promise.withResolvers<void>()
+        const gate = Promise.withResolvers<void>()
         const slow = createInbox({ engine, transact: mine }).once(async (_, database) => {
           begun.resolve()
           await gate.promise
@@ -216,7 +215,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
       it('runs the handlers of one consumer concurrently', async () => {
         const transact = harness.transact()
         const topic = newName()
-        const both = deferred<void>()
+        const both = Promise.withResolvers<void>()
         let running = 0
         const handle = createInbox({ engine, transact }).once(async () => {
           if (++running === 2) both.resolve()
@@ -302,7 +301,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
         }
         const queue = createQueue({ engine: queueEngine })
         const seen: Delivery<number>[] = []
-        const all = deferred<void>()
+        const all = Promise.withResolvers<void>()
         await queue.consumer.run<number>(topic, (one) => {
           seen.push(one)
           if (seen.length === 16) all.resolve()
@@ -332,7 +331,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
             { topic, message: 'now' },
           ]),
         )
-        const reportedCode = deferred<string>()
+        const reportedCode = Promise.withResolvers<string>()
         await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => reportedCode.resolve(error.code) })
         assert.equal(await reportedCode.promise, 'topic-unknown')
         await until('both messages are published', () => relay.published >= 2)
@@ -352,7 +351,7 @@ export function inboxConformance({ describe, it }: TestRunner, name: string, har
             [1, 2].map((message) => ({ topic: 'Not Valid', message, key: 'k' })),
           ),
         )
-        const reportedCode = deferred<string>()
+        const reportedCode = Promise.withResolvers<string>()
         await using relay = startOutboxRelay({ engine: queueEngine, transact, onError: (error) => reportedCode.resolve(error.code) })
         assert.equal(await reportedCode.promise, 'topic-invalid')
         const dead = await relay.deadLetters()

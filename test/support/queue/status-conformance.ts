@@ -4,7 +4,6 @@
  */
 import assert from 'node:assert/strict'
 import { pause } from '../../../src/std/async/backoff.ts'
-import { deferred } from '../../../src/std/async/deferred.ts'
 import type { Delivery, PublishOptions } from '../../../src/components/queue/message.ts'
 import { type ConsumerHarness, type QueueRunner, fixtureFor } from './fixture.ts'
 import { waitMs, until } from '../assertions.ts'
@@ -23,7 +22,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
       'reports the progress, the result or the failure reason to a watcher in any process',
       withFixture(async ({ topic, member }) => {
         const [one, two, three] = [await member(), await member(), await member()]
-        const gate = deferred<void>()
+        const gate = Promise.withResolvers<void>()
         const work = async ({ value, progress }: Delivery<number>): Promise<unknown> => {
           if (value < 0) throw new Error('no such number')
           progress({ half: value / 2 })
@@ -181,8 +180,8 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
       'returns the result of the watched job to a watcher, even if the next job is already queued',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
-        const isSeen = deferred<void>()
-        const isRepeated = deferred<void>()
+        const isSeen = Promise.withResolvers<void>()
+        const isRepeated = Promise.withResolvers<void>()
         await (await member()).run(async ({ value, progress }) => {
           progress('begun')
           await isRepeated.promise
@@ -219,7 +218,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
       'keeps the status of its new job when a purged job finishes later',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
-        const gate = deferred<void>()
+        const gate = Promise.withResolvers<void>()
         let begun = 0
         const work = async ({ value, progress }: Delivery<number>): Promise<number> => {
           begun += 1
@@ -260,7 +259,7 @@ export function statusConformance({ describe, it }: QueueRunner, name: string, h
       'enables status tracking for scheduled messages too',
       withFixture(async ({ topic, queue, member }) => {
         const admin = await queue.declare(topic, reusing)
-        const first = deferred<string>()
+        const first = Promise.withResolvers<string>()
         await (await member()).run(({ id }) => first.resolve(id))
         await queue.schedule(topic, { topic, cron: '* * * * * *', message: 1 })
         assert.equal((await admin.status(await first.promise, { waitMs })).state, 'done')

@@ -4,7 +4,6 @@
  * arrive at that result too, and must get their results in the order of the loads.
  */
 import { expect, it, vi } from 'vitest'
-import { deferred } from '../../../src/std/async/deferred.ts'
 import { testSeed } from '../../support/random-seed.ts'
 import type { Engine } from '../../support/tables.ts'
 import { type Call, isRead, textOf } from '../../tables/interpreter.ts'
@@ -60,7 +59,7 @@ export async function startProperty(engine: Engine, name: SchemaName) {
 
   /** Starts a load, and waits until it is held. */
   async function startHeld({ program: calls, afterCalls, isWatched }: Hold) {
-    const [held, release] = [deferred<void>(), deferred<void>()]
+    const [held, release] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
     const reader = app.add({ calls, hold: { afterCalls, onHeld: () => held.resolve(), release: release.promise } })
     const result: Result = { reader, truth: await reader.fresh(), watcher: isWatched ? new Watcher(reader) : undefined }
     const early = isWatched ? null : reader.live()

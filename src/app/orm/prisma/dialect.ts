@@ -1,6 +1,6 @@
 /** Defines what the driver adapter needs from each engine, and has the conversions that the engines share. */
+import { isDate } from 'node:util/types'
 import type { ArgType, ColumnTypeEnum, ConnectionInfo, Error as Failure, SqlQuery, SqlResultSet } from '@prisma/driver-adapter-utils'
-import { isDate } from '../../../std/date.ts'
 import type { OrmSession } from '../session.ts'
 
 export interface StatementResult extends SqlResultSet {

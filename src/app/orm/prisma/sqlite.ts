@@ -1,6 +1,6 @@
 /** Converts values and errors between Prisma and SQLite, with the same results as Prisma's own adapters for SQLite. */
+import { isDate } from 'node:util/types'
 import type { ArgType, ColumnType, MappedError } from '@prisma/driver-adapter-utils'
-import { isDate } from '../../../std/date.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { fieldOf } from '../../../std/errors/thrown-values.ts'
 import { querySqlite } from '../sqlite-driver.ts'

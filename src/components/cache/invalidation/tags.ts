@@ -92,11 +92,7 @@ export class Tags {
   /** Returns snapshots of these tags, and creates the mark of an unknown tag. That is correct if there is no shared store. */
   sealed(tags: readonly string[]): TagSnapshot[] {
     return tags.map((tag) => {
-      let mark = this.#marks.get(tag)
-      if (mark === undefined) {
-        mark = { stamp: this.#newStamp(), floor: this.#floors.get(tag), own: true }
-        this.#marks.set(tag, mark)
-      }
+      const mark = this.#marks.getOrInsertComputed(tag, () => ({ stamp: this.#newStamp(), floor: this.#floors.get(tag), own: true }))
       return snapshotOf(tag, mark)
     })
   }

@@ -5,7 +5,6 @@
  * Only one write per key is sent to the store at a time. If several writes arrive in the meantime, only the last write
  * is sent, and it completes on behalf of all of them. So no caller waits for more than two writes.
  */
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 
 interface Write<Stored, End> {
   /** The key's floor must be raised even if a later write supersedes this write. */
@@ -17,7 +16,7 @@ interface Write<Stored, End> {
 }
 
 interface QueuedWrite<Stored, End> extends Write<Stored, End> {
-  readonly result: Deferred<End | null>
+  readonly result: PromiseWithResolvers<End | null>
   hasFailed: boolean
 }
 
@@ -44,7 +43,7 @@ export class LastWriteWins<Stored, End> {
 
   /** Runs or queues a write. Resolves to null if a later write has superseded this write and has taken effect. */
   write(key: string, write: Write<Stored, End>): Promise<End | null> {
-    const queued = { ...write, result: deferred<End | null>(), hasFailed: false }
+    const queued = { ...write, result: Promise.withResolvers<End | null>(), hasFailed: false }
     const writes = this.#byKey.get(key)
     if (writes === undefined) {
       const created: KeyWrites<Stored, End> = { raisesFloor: write.raisesFloor, whenStored: Promise.resolve(), next: null }
@@ -73,7 +72,7 @@ export class LastWriteWins<Stored, End> {
   }
 
   async #run(key: string, writes: KeyWrites<Stored, End>, write: QueuedWrite<Stored, End>): Promise<End | null> {
-    const done = deferred<void>()
+    const done = Promise.withResolvers<void>()
     writes.raisesFloor = write.raisesFloor
     writes.whenStored = done.promise
     let stored: Stored

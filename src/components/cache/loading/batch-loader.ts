@@ -5,7 +5,6 @@
  * A skipped key can still need a load later, if the value that it found was too old. Such a key is loaded together with
  * all other keys that request a load in the same turn of the event loop.
  */
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { withAbort } from '../../../std/async/timeout.ts'
 import type { CacheCore } from '../core.ts'
@@ -16,7 +15,7 @@ export class BatchLoader {
   readonly #load: LoadMany<unknown>
   #undecided = 0
   #isRunScheduled = false
-  #requests = new Map<string, { readonly floor: number; readonly signal: AbortSignal; readonly result: Deferred<unknown> }>()
+  #requests = new Map<string, { readonly floor: number; readonly signal: AbortSignal; readonly result: PromiseWithResolvers<unknown> }>()
 
   constructor(core: CacheCore, load: LoadMany<unknown>) {
     this.#core = core
@@ -36,7 +35,7 @@ export class BatchLoader {
       batched: true,
       onSkip: decide,
       load: ({ floor, signal }) => {
-        const result = deferred<unknown>()
+        const result = Promise.withResolvers<unknown>()
         this.#requests.set(key, { floor, signal, result })
         if (decided) this.#scheduleRun()
         else decide()

@@ -15,7 +15,7 @@ import { HeadraceError } from '../../../std/errors/errors.ts'
 import { valueForReader } from '../defensive-copies.ts'
 import type { Deadlines, TimedWait } from './deadlines.ts'
 import type { Settings } from '../options.ts'
-import type { CacheStats } from '../stats.ts'
+import type { CacheStats } from '../stats-contract.ts'
 import { type TagSnapshot, areTagsValid, areTagsUnchanged } from '../invalidation/tags.ts'
 
 const noTags: readonly string[] = Object.freeze([])

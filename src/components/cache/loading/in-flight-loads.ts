@@ -49,11 +49,7 @@ export class InFlightLoads {
    * returned null or `underWay` returned false.
    */
   start(flight: Flight, start: () => void): boolean {
-    let flights = this.#keys.get(flight.key)
-    if (flights === undefined) {
-      flights = { loading: [], waiting: null }
-      this.#keys.set(flight.key, flights)
-    }
+    const flights = this.#keys.getOrInsertComputed(flight.key, () => ({ loading: [], waiting: null }))
     if (flights.loading.length >= flightsPerKeyMax) {
       flights.waiting = { flight, start }
       return false

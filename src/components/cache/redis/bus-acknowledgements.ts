@@ -7,7 +7,6 @@
  * briefly hold earlier leases that are missing from the list. Until those leases have expired, the publisher needs as
  * many acknowledgements as there were subscribers that received the message.
  */
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import type { Lifetime } from '../../../std/async/lifetime.ts'
 
 const sweepMs = 10
@@ -22,7 +21,7 @@ interface PendingAck {
    * any nodes.
    */
   readonly unlisted: { readonly needed: number; readonly until: number; readonly acknowledged: Set<string> }
-  readonly done: Deferred<void>
+  readonly done: PromiseWithResolvers<void>
 }
 
 export class BusAcknowledgements {
@@ -56,7 +55,7 @@ export class BusAcknowledgements {
       else this.#applied.delete(node)
     }
     const pendingNodes = new Map([...nodes].filter(([node]) => !acknowledged.has(node)))
-    const wait: PendingAck = { epoch, number, nodes: pendingNodes, unlisted: { ...unlisted, acknowledged }, done: deferred() }
+    const wait: PendingAck = { epoch, number, nodes: pendingNodes, unlisted: { ...unlisted, acknowledged }, done: Promise.withResolvers() }
     if (isComplete(wait, performance.now())) return Promise.resolve()
     this.#waits.add(wait)
     this.#stopSweeping ??= this.#lifetime.every(sweepMs, 'busy', () => this.#sweep())

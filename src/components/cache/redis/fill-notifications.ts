@@ -44,8 +44,7 @@ export class FillNotifications {
   register(key: string): Waiter {
     const wakeup = new Wakeup()
     const isListening = this.#subscription?.isListening === true
-    const waiters = this.#waiters.get(key) ?? new Set()
-    this.#waiters.set(key, waiters)
+    const waiters = this.#waiters.getOrInsertComputed(key, () => new Set())
     waiters.add(wakeup)
     const unregister = (): void => {
       waiters.delete(wakeup)

@@ -10,7 +10,6 @@
  *   holders need no inbox.
  * - A postponed call stays ahead of the calls that arrived after it.
  */
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { Coalescer } from '../../../std/async/coalescer.ts'
@@ -30,7 +29,7 @@ export type BatchedWork = (change: StateChange, mayBeDone: boolean, mayQueue: bo
 interface Call {
   readonly operation: string
   readonly work: BatchedWork
-  readonly done: Deferred<StateChange>
+  readonly done: PromiseWithResolvers<StateChange>
   /**
    * Once the inbox has opened, the call may queue for the lock. This is safe even if the inbox is lost later, because
    * all waiters then repeat their requests.
@@ -59,7 +58,7 @@ export class CallBatcher {
     if (queue.calls.length >= callsMax)
       throw new HeadraceError('lock-queue-full', `${callsMax} calls for the lock ${JSON.stringify(key)} are already queued for etcd.`)
     this.#queues.set(key, queue)
-    const done = deferred<StateChange>()
+    const done = Promise.withResolvers<StateChange>()
     queue.calls.push({ operation, work, done, inboxState: 'unasked' })
     queue.coalescer.trigger()
     return await done.promise

@@ -51,8 +51,7 @@ export function encodeState({ limit, lastToken, lastSerial, breaks, holders, que
   const row = (id: string, { permits, endsAt, serial, origin }: Entry, tokenOrTtlMs: number): Row => {
     const left = leftMs(endsAt, now)
     const from = origin ?? { lease: lease.id, requestedWallMs: lease.requestedWallMs, endAgeMs: leaseAgeMs + left }
-    const leaseIndex = leaseIndexes.get(from.lease) ?? leases.push([String(from.lease), from.requestedWallMs]) - 1
-    leaseIndexes.set(from.lease, leaseIndex)
+    const leaseIndex = leaseIndexes.getOrInsertComputed(from.lease, () => leases.push([String(from.lease), from.requestedWallMs]) - 1)
     return [id, permits, left, serial, tokenOrTtlMs, leaseIndex, from.endAgeMs - left]
   }
   const header: Header = [format, leaseAgeMs, Date.now(), limit, lastToken, lastSerial, breaks]

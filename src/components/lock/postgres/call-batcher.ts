@@ -2,7 +2,6 @@
  * Batches lock calls for PostgreSQL. Calls that arrive while a statement is in flight are sent together in the next
  * statement, so they share one round trip and one disk flush. If no statement is in flight, a call is sent immediately.
  */
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { Coalescer } from '../../../std/async/coalescer.ts'
 
 /** The rows of a batch's keys stay locked until all of its calls have finished. */
@@ -15,7 +14,7 @@ interface KeyedCall {
 
 interface QueuedCall<Call, CallResult> {
   readonly call: Call
-  readonly result: Deferred<CallResult>
+  readonly result: PromiseWithResolvers<CallResult>
 }
 
 const compare = (a: string, b: string): number => (a < b ? -1 : a > b ? 1 : 0)
@@ -41,7 +40,7 @@ export class CallBatcher<Call extends KeyedCall, Result> {
   }
 
   add(call: Call): Promise<Result> {
-    const result = deferred<Result>()
+    const result = Promise.withResolvers<Result>()
     this.#queue.push({ call, result })
     this.#coalescer.trigger()
     return result.promise

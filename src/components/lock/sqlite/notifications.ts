@@ -16,7 +16,6 @@ import { createServer, connect, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { basename, dirname, join, resolve } from 'node:path'
 import { once } from 'node:events'
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Lifetime } from '../../../std/async/lifetime.ts'
 import { inheritPermissions, makeFolderFor } from '../../../std/os/private-files.ts'
@@ -32,7 +31,7 @@ const ack = 'k'
 
 interface Peer {
   readonly socket: Socket
-  readonly pendingAcks: Deferred<boolean>[]
+  readonly pendingAcks: PromiseWithResolvers<boolean>[]
 }
 
 export class SqliteLockNotifications {
@@ -152,7 +151,7 @@ export class SqliteLockNotifications {
 
   async #write(peer: Peer, line: string): Promise<boolean> {
     if (peer.socket.destroyed) return false
-    const acknowledged = deferred<boolean>()
+    const acknowledged = Promise.withResolvers<boolean>()
     peer.pendingAcks.push(acknowledged)
     peer.socket.write(`${line}\n`)
     return withTimeout(acknowledged.promise, ackMs, () => true)

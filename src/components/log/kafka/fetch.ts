@@ -5,7 +5,6 @@
 import type { Reader } from '@platformatic/kafka'
 import type { BrokerApi } from '../../../connections/kafka/broker-api.ts'
 import type { Session } from '../../../connections/kafka/cluster.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { leaderOf, noTopicId, type Partition } from './topics.ts'
 
@@ -76,7 +75,7 @@ function send(api: BrokerApi, requests: readonly FetchRequest[], waitMs: number)
   const hasTopicIds = requests.every(({ partition }) => partition.topicId !== noTopicId)
   const codec = api.codec('fetch', hasTopicIds ? undefined : since.topicIds - 1)
   const { key, version } = codec.api
-  const byTopic = groupBy(requests, ({ partition }) => (version >= since.topicIds ? partition.topicId : partition.topic))
+  const byTopic = Map.groupBy(requests, ({ partition }) => (version >= since.topicIds ? partition.topicId : partition.topic))
   const topics = [...byTopic].map(([topicId, own]) => ({
     topicId,
     partitions: own.map(({ partition, from }) => ({

@@ -2,7 +2,6 @@
 import { coordinatorConnection, type Session } from '../../../connections/kafka/cluster.ts'
 import { codes } from '../../../connections/kafka/errors.ts'
 import { pause } from '../../../std/async/backoff.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { headraceErrorOf } from '../../../std/errors/errors.ts'
 import { findCoordinator } from './coordinator.ts'
 import type { Partition } from './topics.ts'
@@ -68,7 +67,7 @@ export class OffsetMirror {
     const session = this.#session
     const operation = { description: `store offsets for the group '${this.#group}'`, privileges: 'Read on the group' }
     const coordinator = await findCoordinator(session, 'group', this.#group, operation)
-    const topics = [...groupBy(this.#offsets(), ({ topic }) => topic)].map(([name, own]) => ({
+    const topics = [...Map.groupBy(this.#offsets(), ({ topic }) => topic)].map(([name, own]) => ({
       name,
       partitions: own.map(({ index, offset }) => {
         return { partitionIndex: index, committedOffset: BigInt(offset), committedLeaderEpoch: -1, committedMetadata: '' }

@@ -15,7 +15,6 @@ import { pause } from '../../../std/async/backoff.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
 import { type HeadraceError, headraceErrorOf } from '../../../std/errors/errors.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { Wakeup } from '../../../std/async/wakeup.ts'
 import type { LogEntry, LogMessage, LogReader, ReaderOptions } from '../contract.ts'
 import { earliestOffset, type Cursor, Cursors } from './cursors.ts'
@@ -134,7 +133,9 @@ export class KafkaReader implements LogReader {
   #startFetches(): void {
     if (this.#cursors.isStopped || this.#session.lifetime.isClosed) return
     const free = [...this.#cursors.all.values()].filter(({ isBusy, lane }) => !isBusy && this.#paused?.has(lane) !== true)
-    for (const [address, leaderCursors] of groupBy(free, ({ partition: { leader } }) => (leader === null ? '' : formatAddress(leader)))) {
+    for (const [address, leaderCursors] of Map.groupBy(free, ({ partition: { leader } }) =>
+      leader === null ? '' : formatAddress(leader),
+    )) {
       if (address === '') for (const cursor of leaderCursors) cursor.error = noLeaderError(cursor.partition)
       else if (!this.#busy.has(address)) detach(this.#call(address, leaderCursors))
     }

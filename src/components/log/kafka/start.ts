@@ -1,6 +1,5 @@
 /** Finds the offsets at which an app starts to read a topic for which home has no position. */
 import type { Session } from '../../../connections/kafka/cluster.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { groupOffsets } from './offset-mirror.ts'
 import { offsetsOf, type Partition } from './topics.ts'
@@ -11,7 +10,7 @@ export type Start = 'earliest' | 'latest' | { readonly time: number } | { readon
 export async function startOffsets(session: Session, partitions: readonly Partition[], start: Start): Promise<Map<number, number>> {
   const lookUp = async (at: Parameters<typeof offsetsOf>[2]): Promise<Map<number, number>> => {
     const offsets = new Map<number, number>()
-    for (const own of groupBy(partitions, ({ leader }) => leader).values())
+    for (const own of Map.groupBy(partitions, ({ leader }) => leader).values())
       for (const [position, offset] of (await offsetsOf(session, own, at)).entries()) {
         if (typeof offset !== 'number') throw offset
         if (offset >= 0) offsets.set((own[position] as Partition).index, offset)

@@ -3,7 +3,6 @@ import type { Session } from '../../../connections/kafka/cluster.ts'
 import { type Operation, codes } from '../../../connections/kafka/errors.ts'
 import type { Broker } from '../../../connections/kafka/url.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 
 export interface Partition {
   readonly topic: string
@@ -91,7 +90,7 @@ export async function offsetsOf(
   boundary: keyof typeof offsetBoundaries | number,
 ): Promise<(number | HeadraceError)[]> {
   const [timestamp, isolation] = typeof boundary === 'number' ? [BigInt(boundary), 0] : offsetBoundaries[boundary]
-  const topics = [...groupBy(partitions, ({ topic }) => topic)].map(([name, topicPartitions]) => ({
+  const topics = [...Map.groupBy(partitions, ({ topic }) => topic)].map(([name, topicPartitions]) => ({
     name,
     partitions: topicPartitions.map(({ index, leaderEpoch }) => ({ partitionIndex: index, currentLeaderEpoch: leaderEpoch, timestamp })),
   }))

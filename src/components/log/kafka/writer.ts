@@ -19,7 +19,6 @@ import { formatAddress } from '../../../std/net/address.ts'
 import type { Broker } from '../../../connections/kafka/url.ts'
 import { crashPoint } from '../../../std/crash-point.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { partitionHash } from '../../../std/hash.ts'
 import type { LogEvent, LogWriter, WriterOptions } from '../contract.ts'
 import { findCoordinator } from './coordinator.ts'
@@ -139,7 +138,7 @@ export class KafkaWriter implements LogWriter {
     await this.#session.waitOutThrottles()
     if (performance.now() - this.#refreshedAt > metadataRefreshMs) await this.#refreshMetadata()
     const partitionRecords = this.#groupByPartition(encoded, receipt)
-    const byLeader = groupBy(partitionRecords, ({ partition }) => formatAddress(leaderOf(partition)))
+    const byLeader = Map.groupBy(partitionRecords, ({ partition }) => formatAddress(leaderOf(partition)))
     await this.#session.retry(() => this.#addPartitionsToTransaction(partitionRecords), isOneOf(coordinatorBusyErrors))
     await Promise.all([...byLeader.values()].map((leaderRecords) => this.#produce(leaderRecords)))
     crashPoint('log.before-page')
@@ -175,7 +174,7 @@ export class KafkaWriter implements LogWriter {
 
   /** Adds the receipt. Each key goes to the same partition that Kafka's Java producer would choose. */
   #groupByPartition(events: readonly EncodedEvent[], receipt: string): PartitionRecords[] {
-    const partitionRecords = [...groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
+    const partitionRecords = [...Map.groupBy(events, ({ key }) => partitionHash(key) % this.#partitions.length)].map(([index, own]) => {
       const partition = this.#partitions[index] as Partition
       return {
         partition,
@@ -189,7 +188,7 @@ export class KafkaWriter implements LogWriter {
   }
 
   async #addPartitionsToTransaction(partitionRecords: readonly PartitionRecords[]): Promise<void> {
-    const topics = [...groupBy(partitionRecords, ({ partition }) => partition.topic)].map(([name, own]) => ({
+    const topics = [...Map.groupBy(partitionRecords, ({ partition }) => partition.topic)].map(([name, own]) => ({
       name,
       partitions: own.map(({ partition }) => partition.index),
     }))

@@ -10,7 +10,6 @@ import { pause } from '../../../std/async/backoff.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { notify } from '../../../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../../../std/errors/errors.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { Wakeup } from '../../../std/async/wakeup.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
@@ -107,7 +106,7 @@ export class RocketmqReader implements LogReader {
   async acknowledge(entries: readonly LogEntry[]): Promise<void> {
     if (this.#lifetime.isClosed) return
     const delivered = entries.filter((entry): entry is Delivery => entry.message !== null)
-    const byBrokerTopic = groupBy(delivered, ({ brokerTopic }) => brokerTopic)
+    const byBrokerTopic = Map.groupBy(delivered, ({ brokerTopic }) => brokerTopic)
     await this.#lifetime.track(Promise.all([...byBrokerTopic].map(([source, deliveries]) => source.acknowledge(deliveries))))
   }
 

@@ -7,7 +7,6 @@ import definition from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/definiti
 import service from 'rocketmq-client-nodejs/proto/apache/rocketmq/v2/service_pb.js'
 import { checkStatus, type Route, type Session } from '../../../connections/rocketmq/session.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { hash32 } from '../../../std/hash.ts'
 import type { LogEvent, LogWriter } from '../contract.ts'
 import { groupOf, toRocketmqMessage } from './message.ts'
@@ -46,7 +45,7 @@ export async function openWriter(session: Session, topic: string): Promise<LogWr
     receipt: null,
     async publish(events, _receipt, confirmed) {
       session.lifetime.throwIfClosed()
-      const groups = [...groupBy(events, groupOf)].reverse()
+      const groups = [...Map.groupBy(events, groupOf)].reverse()
       const failures: unknown[] = []
       const work = async (): Promise<void> => {
         for (let next = groups.pop(); next !== undefined; next = groups.pop())

@@ -18,7 +18,6 @@
  *   States: running → stopped (handlers finish, and the lease is released)
  *                   → lost (the handlers' signals are aborted)
  */
-import { deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { type DiagnosticEvents, publish } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
@@ -188,7 +187,7 @@ export class PartitionConsumer implements Startable {
   /** If the lease is lost, the wait is limited to `leaseTtlMs`, after which a dead consumer's lease expires too. */
   async #drain(): Promise<void> {
     const { limits, engineLifetime, orphans } = this.#options
-    const drained = deferred<void>()
+    const drained = Promise.withResolvers<void>()
     detach(this.waitForHandlers().finally(drained.resolve))
     let cancel = (): void => {}
     const unregister = this.#leaseLifetime.onClose(() => {

@@ -10,7 +10,6 @@ import { afterTest, temporaryFolder } from '../../../../test/support/apps.ts'
 import type { LogEngine, LogWriter } from '../../log/contract.ts'
 import { sqliteTransactions } from '../../../databases/sqlite/transactions.ts'
 import { pause } from '../../../std/async/backoff.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Appended, NewMessage, QueueEngine } from '../contract.ts'
 import type { Transact } from './inbox.ts'
@@ -78,7 +77,7 @@ it('does not republish a message when deleting its outbox row fails at first', a
 
 it('continues with other topics while deleting the outbox rows of one topic is blocked', async () => {
   const transact = await outboxOf(['locked', 'free'])
-  const unlocked = deferred<void>()
+  const unlocked = Promise.withResolvers<void>()
   let isLocked = false
   const locking: Transact = (run) => {
     if (!isLocked) return transact(run)
@@ -259,7 +258,7 @@ it('refuses a URL in place of an engine, and a name that Kafka would refuse', as
 
 it('closes while a log does not confirm a page, and keeps the messages', async () => {
   const transact = await outboxOf(['t'])
-  const page = deferred<void>()
+  const page = Promise.withResolvers<void>()
   const publish = vi.fn(() => page.promise)
   const engine = logOf({ publish, close: async () => page.reject(new HeadraceError('queue-closed')) })
   const relay = startOutboxRelay({ engine, transact, leaseTtlMs: 100 })

@@ -14,7 +14,6 @@
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
 import { publish } from '../../../std/diagnostics.ts'
 import { type HeadraceError, headraceErrorOf } from '../../../std/errors/errors.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { retry } from '../../../std/async/retry.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { endOfTurn } from '../../../std/async/coalescer.ts'
@@ -228,4 +227,4 @@ export class Relay<Item extends FeedItem> {
   }
 }
 
-const byTopic = <Item extends FeedItem>(items: readonly Item[]): Map<string, Item[]> => groupBy(items, ({ topic }) => topic)
+const byTopic = <Item extends FeedItem>(items: readonly Item[]): Map<string, Item[]> => Map.groupBy(items, ({ topic }) => topic)

@@ -6,7 +6,6 @@
  * time, so a call cannot overtake an earlier call for that partition.
  */
 import { type Appended, type NewMessage, queueClosed } from '../contract.ts'
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import type { QueueClient } from './client.ts'
 import { Sequencer } from './sequencer.ts'
@@ -15,7 +14,7 @@ import { appendedOf, messageToRow } from './rows.ts'
 interface AppendCall {
   readonly messages: readonly NewMessage[]
   readonly partitions: ReadonlySet<number>
-  readonly result: Deferred<Appended[]>
+  readonly result: PromiseWithResolvers<Appended[]>
 }
 
 /**
@@ -43,7 +42,7 @@ export class QueueAppends {
   append(messages: readonly NewMessage[]): Promise<Appended[]> {
     if (this.#client.closed) return Promise.reject(queueClosed())
     if (messages.length === 0) return Promise.resolve([])
-    const call = { messages, partitions: new Set(messages.map(({ partition }) => partition)), result: deferred<Appended[]>() }
+    const call = { messages, partitions: new Set(messages.map(({ partition }) => partition)), result: Promise.withResolvers<Appended[]>() }
     this.#calls.push(call)
     if (!this.#scheduled) {
       this.#scheduled = true

@@ -1,7 +1,6 @@
 /** Tests how a queue on PostgreSQL handles connections that stop responding or are closed at critical moments. */
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { newDatabase } from '../../../../test/support/shared-servers.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { retry, isRetryable } from '../../../std/async/retry.ts'
 import { timedOut, withTimeout } from '../../../std/async/timeout.ts'
 import { serverMissing } from '../../../../test/support/dev-servers/servers.ts'
@@ -75,7 +74,7 @@ describe.skipIf(missing !== null)(`a queue on PostgreSQL with faulty connections
   })
 
   it('rejects queued calls on close(), and waits for running statements but not for the server to disconnect', async () => {
-    const reply = deferred<void>()
+    const reply = Promise.withResolvers<void>()
     let requests = 0
     const slow = (piece: Buffer): Buffer | Promise<Buffer> => {
       if (!piece.includes('select paused')) return piece

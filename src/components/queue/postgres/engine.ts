@@ -167,11 +167,7 @@ class PostgresQueueEngine implements QueueEngine {
 
   #topic(known: TopicInfo): QueueTopic {
     const { n } = known
-    let appends = this.#appends.get(n)
-    if (appends === undefined) {
-      appends = new QueueAppends(this.#client, n)
-      this.#appends.set(n, appends)
-    }
+    const appends = this.#appends.getOrInsertComputed(n, () => new QueueAppends(this.#client, n))
     return new PostgresTopic(this.#client, known, appends, this.#poller)
   }
 }

@@ -216,12 +216,7 @@ export class PublishBatcher {
   }
 
   #queueOf(partition: number): Deque<PendingMessage> {
-    let queue = this.#queues.get(partition)
-    if (queue === undefined) {
-      queue = new Deque()
-      this.#queues.set(partition, queue)
-    }
-    return queue
+    return this.#queues.getOrInsertComputed(partition, () => new Deque())
   }
 }
 

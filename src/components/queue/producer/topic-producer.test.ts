@@ -3,7 +3,6 @@ import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Appended, NewMessage, QueueTopic } from '../contract.ts'
 import { pause } from '../../../std/async/backoff.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { checkQueueLimits } from '../options.ts'
 import { allPartitions } from '../partition.ts'
@@ -12,7 +11,7 @@ import { type Published, TopicProducer } from './topic-producer.ts'
 /** Creates a fake topic whose appends stay pending until the test calls `respond()`. */
 function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent: string[]; respond(): void } {
   const sent: string[] = []
-  let waiting = deferred<void>()
+  let waiting = Promise.withResolvers<void>()
   return {
     topic: {
       name: 'orders',
@@ -26,7 +25,7 @@ function slowTopic(partitions = 1): { readonly topic: QueueTopic; readonly sent:
     sent,
     respond() {
       const now = waiting
-      waiting = deferred<void>()
+      waiting = Promise.withResolvers<void>()
       now.resolve()
     },
   }

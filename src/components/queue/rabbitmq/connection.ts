@@ -20,7 +20,6 @@ import { type ChannelModel, connect } from 'amqplib'
 import { notify } from '../../../std/diagnostics.ts'
 import { HeadraceError, isTlsFailure } from '../../../std/errors/errors.ts'
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { escapeForDisplay } from '../../../std/text/escape.ts'
@@ -50,7 +49,7 @@ export class RabbitmqConnection extends EventEmitter<ConnectionEvents> {
   readonly #role: string
   readonly #number: number
   #overflow: RabbitmqConnection | null = null
-  readonly #waiters = new Set<Deferred<ChannelModel>>()
+  readonly #waiters = new Set<PromiseWithResolvers<ChannelModel>>()
   readonly #lifetime = new Lifetime(queueClosed)
   /** Belongs to the most recent socket, and starts before the socket connects. */
   #socketLifetime = new Lifetime()
@@ -102,7 +101,7 @@ export class RabbitmqConnection extends EventEmitter<ConnectionEvents> {
   async acquire(timeoutMs: number): Promise<ChannelModel> {
     this.#lifetime.throwIfClosed()
     if (this.#model !== null) return this.#model
-    const waiter = deferred<ChannelModel>()
+    const waiter = Promise.withResolvers<ChannelModel>()
     this.#waiters.add(waiter)
     if (!this.#isConnecting) detach(this.#connect())
     try {

@@ -178,9 +178,7 @@ class RabbitQueueEngine implements RabbitmqQueueEngine {
   /** While the caller was waiting for the broker, another call may have created the topic's object, or closed the engine. */
   #topic(name: string, partitions: number, isFirstFormat: boolean): RabbitmqTopic {
     this.#lifetime.throwIfClosed()
-    const topic = this.#topics.get(name) ?? new RabbitmqTopic(this, name, partitions, isFirstFormat)
-    this.#topics.set(name, topic)
-    return topic
+    return this.#topics.getOrInsertComputed(name, () => new RabbitmqTopic(this, name, partitions, isFirstFormat))
   }
 
   async #close(): Promise<void> {

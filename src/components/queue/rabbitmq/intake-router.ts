@@ -10,7 +10,6 @@
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { backoffMs, pause } from '../../../std/async/backoff.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { partitionName } from '../contract.ts'
@@ -65,7 +64,7 @@ export class IntakeRouter {
   async #serve(channel: Channel): Promise<void> {
     const { options, name } = this.#host
     const session = new Lifetime()
-    const ended = deferred<void>()
+    const ended = Promise.withResolvers<void>()
     session.onClose(ended.resolve)
     channel.on('close', () => session.end())
     const unregister = this.#lifetime.onClose(() => session.end())

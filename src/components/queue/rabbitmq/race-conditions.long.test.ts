@@ -4,7 +4,6 @@ import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { newVirtualHost } from '../../../../test/support/shared-servers.ts'
 import { pause } from '../../../std/async/backoff.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { retry, isRetryable } from '../../../std/async/retry.ts'
 import { withTimeout } from '../../../std/async/timeout.ts'
@@ -70,7 +69,7 @@ const message = (id: string, partition = 0, availableAt: number | null = null): 
  * method, and all later data, until `end()` is called.
  */
 function holding(method: keyof typeof methods) {
-  const over = deferred<void>()
+  const over = Promise.withResolvers<void>()
   let isArmed = false
   const intercept: Interceptor = (piece) => {
     if (!isArmed || count(piece, method) === 0) return piece
@@ -193,7 +192,7 @@ describe.skipIf(missing !== null)(`under race conditions, the RabbitMQ engine${m
     const { topic: direct } = await emptied()
     await direct.append([message('a', sharedPartition)])
     let isArmed = false
-    const over = deferred<void>()
+    const over = Promise.withResolvers<void>()
     const intercept: Interceptor = (piece) =>
       isArmed && piece.includes(partitionQueueName('t', 'g', -1)) ? over.promise.then(() => piece) : piece
     const { topic } = await opened({ meddle: intercept, timeoutMs: 1_500 })

@@ -4,7 +4,6 @@ import { listen } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Decision, DecisionLog } from '../../../databases/participant-contract.ts'
 import { memory, type MemoryCall, type MemoryFault, MemoryParticipant, type MemoryOptions, MemoryStore } from '../../../entries/memory.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions } from '../coordinator-contract.ts'
 import { parseGid } from './global-transaction-id.ts'
@@ -170,7 +169,7 @@ describe('a transaction', () => {
   it('rejects with the reason of the signal when its caller aborts', async () => {
     const here = await world()
     const stop = new AbortController()
-    const begun = deferred<void>()
+    const begun = Promise.withResolvers<void>()
     const running = here.coordinator.transaction({ signal: stop.signal }, async (tx) => {
       await all(tx)
       begun.resolve()
@@ -221,7 +220,7 @@ describe('a transaction', () => {
     const here = await world()
     let later: Promise<unknown> | undefined
     await here.coordinator.transaction({}, async (tx) => {
-      const inside = deferred<void>()
+      const inside = Promise.withResolvers<void>()
       const first = tx.savepoint(async () => {
         await take(tx.database('stock'))
         inside.resolve()
@@ -258,7 +257,7 @@ describe('a transaction', () => {
 
   it('is refused immediately when the limits for running and waiting transactions are reached', async () => {
     const here = await world({ transactionsMax: 1, waitersMax: 1 })
-    const go = deferred<void>()
+    const go = Promise.withResolvers<void>()
     const first = here.coordinator.transaction({}, () => go.promise)
     const second = here.coordinator.transaction({}, all)
     await expect(here.coordinator.transaction({}, all)).rejects.toEqual(code('overloaded'))
@@ -267,7 +266,7 @@ describe('a transaction', () => {
     await Promise.all([first, second])
     expect(values(here)).toEqual([9, 9, 9])
     // The time that a transaction waits for a free slot counts towards its timeout.
-    const release = deferred<void>()
+    const release = Promise.withResolvers<void>()
     const held = here.coordinator.transaction({}, () => release.promise)
     await expect(here.coordinator.transaction({ timeoutMs: 20 }, all)).rejects.toEqual(code('transaction-timeout'))
     release.resolve()

@@ -10,11 +10,10 @@ import { InFlightMap } from '../../../std/collections/in-flight-map.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { BranchEnd } from '../../../databases/participant-contract.ts'
 import { backoffMs } from '../../../std/async/backoff.ts'
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { detach } from '../../../std/async/detach.ts'
 import { Lifetime } from '../../../std/async/lifetime.ts'
 import { offerAttention } from '../../../std/attention-sources.ts'
-import { CloseDeadline, processClock, withClockTimeout } from '../clock.ts'
+import { pauseUnlessAborted, CloseDeadline, processClock, withClockTimeout } from '../clock.ts'
 import type {
   BeginOptions,
   Coordinator,
@@ -38,7 +37,6 @@ import { Recovery, type RecoveryReport } from './recovery.ts'
 import { Registrations } from './registrations.ts'
 import { UnconfirmedCommits } from './unconfirmed-commits.ts'
 import { openDeployment, type Deployment } from './deployment-databases.ts'
-import { pauseUnlessAborted } from '../combine-signals.ts'
 import { StatsCollector, type TransactionStats } from './stats-collector.ts'
 import { runCallback } from './transaction-scope.ts'
 
@@ -141,7 +139,7 @@ class OpenCoordinator implements AppCoordinator {
   readonly #slots: Semaphore
   readonly #random: () => number
   /** The running and queued transactions. Each deferred promise resolves when its transaction ends. */
-  readonly #running = new InFlightMap<Cancellation, Deferred<void>>()
+  readonly #running = new InFlightMap<Cancellation, PromiseWithResolvers<void>>()
   readonly #deadlines: Deadlines
   readonly #lifetime = new Lifetime(() => new HeadraceError('stopping', 'The coordinator is closed.'))
   #nestingChecks = 0
@@ -403,7 +401,7 @@ class OpenCoordinator implements AppCoordinator {
     const onAbort = (): void => cancellation.cancel(signal?.reason)
     if (signal?.aborted === true) onAbort()
     signal?.addEventListener('abort', onAbort, { once: true })
-    this.#running.set(cancellation, deferred())
+    this.#running.set(cancellation, Promise.withResolvers())
     const clearDeadline = this.#deadlines.add(timeoutMs, () =>
       cancellation.cancel(
         new HeadraceError(

@@ -5,7 +5,6 @@ import { skipSuffix } from '../../../../test/crash/disk.ts'
 import { openDatabase } from '../../../../test/support/tables.ts'
 import type { ParticipantHandle } from '../../../databases/participant-contract.ts'
 import { serverMissing } from '../../../../test/support/dev-servers/servers.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import type { Transaction } from '../coordinator-contract.ts'
 import { createCoordinator } from './coordinator.ts'
 
@@ -49,7 +48,7 @@ async function rollBackAfter(tx: Transaction, run: () => unknown): Promise<void>
 
 /** Calls `run` outside a savepoint that is open meanwhile, and is then rolled back. */
 async function besideSavepoint(tx: Transaction, run: () => unknown): Promise<void> {
-  const [opened, finished] = [deferred<void>(), deferred<void>()]
+  const [opened, finished] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   const saved = rollBackAfter(tx, () => {
     opened.resolve()
     return finished.promise

@@ -144,8 +144,7 @@ export class Registrations {
     if (this.#storedKeys.has(key)) return null
     const store = (): Promise<void> => this.#store(this.#deployment.logs.get(home) as DecisionLog, key, waitMs)
     if (!this.callerLogs.includes(home)) return store()
-    const write = this.#writes.get(key) ?? store().finally(() => this.#writes.delete(key))
-    this.#writes.set(key, write)
+    const write = this.#writes.getOrInsertComputed(key, () => store().finally(() => this.#writes.delete(key)))
     dropOldest(this.#writes, cachedPerLogMax)
     return write
   }

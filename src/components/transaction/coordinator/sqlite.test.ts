@@ -6,7 +6,6 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Database } from '../../../databases/contract.ts'
 import { type MemoryCall, type MemoryFault, MemoryParticipant, MemoryStore } from '../../../entries/memory.ts'
 import { sqlite } from '../../../entries/sqlite.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { createCoordinator } from './coordinator.ts'
 import type { Coordinator, CoordinatorOptions, Transaction } from '../coordinator-contract.ts'
 
@@ -211,7 +210,7 @@ it.each([
     const transaction = coordinator.transaction({}, async (tx) => {
       await tx.database('shop').updateMany('t', 'id', [{ id: 'x', n: 9 }])
       const statement = reused ?? (await prepare(tx))
-      const [opened, sent] = [deferred<void>(), deferred<void>()]
+      const [opened, sent] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
       const saved = tx.savepoint(async () => {
         if (where === 'inside') statement.run()
         opened.resolve()

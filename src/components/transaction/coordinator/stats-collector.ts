@@ -155,9 +155,7 @@ export class StatsCollector {
   }
 
   #participantCounters(name: string): { attempts: number; statement: number; prepare: number; commit: number } {
-    const row = this.#participants.get(name) ?? { attempts: 0, statement: 0, prepare: 0, commit: 0 }
-    this.#participants.set(name, row)
-    return row
+    return this.#participants.getOrInsertComputed(name, () => ({ attempts: 0, statement: 0, prepare: 0, commit: 0 }))
   }
 
   #setCounters(databases: readonly string[]): {

@@ -3,7 +3,6 @@
  * savepoints that span all of these databases.
  */
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import type { Transaction } from '../coordinator-contract.ts'
 import type { OpenTransaction } from './open-transaction.ts'
@@ -35,7 +34,7 @@ export async function runCallback<T>(
   attempt: number,
   callback: (view: Transaction) => Promise<T>,
 ): Promise<T> {
-  let openSavepoint = null as Deferred<void> | null
+  let openSavepoint = null as PromiseWithResolvers<void> | null
   let hasReturned = false
   const nameOf = (key: string): string => keys.get(key) ?? key
   const view: View = {
@@ -54,7 +53,7 @@ export async function runCallback<T>(
           'savepoint() was called while another savepoint is open. Savepoints cannot be nested, so await the open savepoint first.',
         )
       }
-      openSavepoint = deferred()
+      openSavepoint = Promise.withResolvers()
       openSavepointCount += 1
       const savepointId = Symbol('savepoint')
       try {

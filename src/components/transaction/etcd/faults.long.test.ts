@@ -17,7 +17,6 @@ import { newDatabase } from '../../../../test/support/shared-servers.ts'
 import { mysql } from '../../../entries/mysql.ts'
 import { postgres } from '../../../entries/postgres.ts'
 import { pause } from '../../../std/async/backoff.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { fieldOf } from '../../../std/errors/thrown-values.ts'
 import { type EtcdCluster, etcdctl, serverMissing, startEtcd, startEtcdCluster } from '../../../../test/support/dev-servers/servers.ts'
 import { createCoordinator } from '../coordinator/coordinator.ts'
@@ -148,7 +147,7 @@ describe.skipIf(missing !== null)(`transactions with their decisions in etcd${mi
    */
   async function decidedUnderPrefix() {
     const log = etcdDecisions('quorum', { url: cluster.url, prefix: 'shop/', timeoutMs: 20_000 })
-    const [decided, goesOn] = [deferred<string>(), deferred<void>()]
+    const [decided, goesOn] = [Promise.withResolvers<string>(), Promise.withResolvers<void>()]
     const begin = log.beginDecision?.bind(log)
     log.beginDecision = async (gid) => {
       const commit = await begin?.(gid)

@@ -19,9 +19,8 @@ import { parseResponse, type HttpAnswer } from './response.ts'
 import { callHeaders } from './idempotency-barrier.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { withAbort } from '../../../std/async/timeout.ts'
-import { processClock } from '../clock.ts'
+import { pauseUnlessAborted, processClock } from '../clock.ts'
 import { type Semaphore, SemaphoresByName } from '../../../std/async/semaphore.ts'
-import { combineSignals, pauseUnlessAborted } from '../combine-signals.ts'
 
 export interface HttpClientOptions {
   /** The origins that may be called, such as `https://wallet.internal:8443`. Calls to any other origin are refused. */
@@ -233,14 +232,15 @@ class UndiciClient implements HttpClient {
   async #attempt(url: URL, call: HttpCall, body: string): Promise<HttpAnswer> {
     const { timeoutMs } = this.#limits
     this.#lifetime.throwIfClosed()
-    const { controller, unlink } = combineSignals([call.signal])
+    const timeout = new AbortController()
+    const signal = call.signal === undefined ? timeout.signal : AbortSignal.any([call.signal, timeout.signal])
     let cancelTimeout: (() => void) | undefined
     try {
       this.#connections ??= this.#connect()
       const { agent, send } = await this.#connections
       this.#lifetime.throwIfClosed()
-      controller.signal.throwIfAborted()
-      cancelTimeout = ioTimeout(timeoutMs, () => controller.abort(new Error(`no response within ${timeoutMs} ms`)))
+      signal.throwIfAborted()
+      cancelTimeout = ioTimeout(timeoutMs, () => timeout.abort(new Error(`no response within ${timeoutMs} ms`)))
       const sent = send(url, {
         dispatcher: agent,
         method: call.method ?? 'POST',
@@ -257,23 +257,18 @@ class UndiciClient implements HttpClient {
           [callHeaders.attempt]: String(call.attempt),
         },
         body,
-        signal: controller.signal,
+        signal,
       })
       // undici reacts to the abort signal only after the request has a connection, so watch the signal here too.
-      const {
-        statusCode,
-        headers,
-        body: stream,
-      } = await withAbort(sent, controller.signal, () => Promise.reject<never>(controller.signal.reason))
+      const { statusCode, headers, body: stream } = await withAbort(sent, signal, () => Promise.reject<never>(signal.reason))
       return parseResponse(url, statusCode, headers, await this.#readBody(stream, url, statusCode))
     } catch (error) {
       if (HeadraceError.is(error)) throw error
       if (call.signal?.aborted === true) throw abortError(call.signal)
-      const reason = errorMessage(controller.signal.aborted ? controller.signal.reason : error, 200)
+      const reason = errorMessage(signal.aborted ? signal.reason : error, 200)
       throw new HeadraceError('service-failed', `${url.origin} failed: ${reason}. The call may have taken effect.`, { cause: error })
     } finally {
       cancelTimeout?.()
-      unlink()
     }
   }
 

@@ -24,7 +24,6 @@ import { CloseDeadline, processClock, type TransactionClock } from '../clock.ts'
 import { checkNames, checkInteger } from '../../../std/options/bounds.ts'
 import { isInstance } from '../../../std/errors/thrown-values.ts'
 import { Semaphore } from '../../../std/async/semaphore.ts'
-import { combineSignals } from '../combine-signals.ts'
 import { RunCountPublisher } from './run-count-publisher.ts'
 import { RunClaimScheduler } from './run-claim-scheduler.ts'
 import { checkDefinition, type RunDefinition } from './definition.ts'
@@ -171,20 +170,16 @@ class LogOrchestrator implements Orchestrator {
         'overloaded',
         `${this.#waiters.count} callers are waiting for runs; waitersMax is ${this.#limits.waitersMax}.`,
       )
-    const { controller: end, unlink } = combineSignals([options.signal, this.#waitersLifetime.signal])
+    const end = AbortSignal.any([options.signal, this.#waitersLifetime.signal].filter((signal) => signal !== undefined))
     const unknownRunError = () =>
       new HeadraceError('saga-unknown', `There is no ${definition.kind} '${definition.name}' with the id '${id}'.`)
-    try {
-      const run = await this.#waiters.wait(id, end.signal)
-      if (run === null || run.name !== definition.storedName) throw unknownRunError()
-      if (run.status !== 'completed') return { status: run.status as 'undone' | 'parked', error: errorOf(run) }
-      const records = await withAbort(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
-      // The run was deleted from the log after it completed.
-      if (records.length === 0) throw unknownRunError()
-      return { status: 'completed', results: definition.results(RunState.of(records)) }
-    } finally {
-      unlink()
-    }
+    const run = await this.#waiters.wait(id, end)
+    if (run === null || run.name !== definition.storedName) throw unknownRunError()
+    if (run.status !== 'completed') return { status: run.status as 'undone' | 'parked', error: errorOf(run) }
+    const records = await withAbort(this.#log.records(id), options.signal, () => Promise.reject<never>(options.signal?.reason))
+    // The run was deleted from the log after it completed.
+    if (records.length === 0) throw unknownRunError()
+    return { status: 'completed', results: definition.results(RunState.of(records)) }
   }
 
   async get(id: string): Promise<RunView | null> {

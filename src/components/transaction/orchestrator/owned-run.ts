@@ -16,8 +16,7 @@ import { backoffMs } from '../../../std/async/backoff.ts'
 import { crashPoint } from '../../../std/crash-point.ts'
 import { retry, isRetryable } from '../../../std/async/retry.ts'
 import { withAbort } from '../../../std/async/timeout.ts'
-import { withClockTimeout, startTimeout, type TransactionClock } from '../clock.ts'
-import { combineSignals, pauseUnlessAborted } from '../combine-signals.ts'
+import { pauseUnlessAborted, withClockTimeout, startTimeout, type TransactionClock } from '../clock.ts'
 import type { CallLimits } from './call-retry-limits.ts'
 import { ParkRun, type RunError, runError, RunLeft, type RunRecord, RunState, StepRefused, withRetriedError } from './journal.ts'
 
@@ -202,11 +201,16 @@ export class OwnedRun {
   async #attempt(spec: CallSpec, attempt: number): Promise<{ readonly value: unknown } | { readonly error: unknown }> {
     const { branch, operation, limits } = spec
     this.left.throwIfAborted()
-    const combined = combineSignals([this.left, spec.signal])
+    const stop = spec.signal === undefined ? this.left : AbortSignal.any([this.left, spec.signal])
+    // The call gets a signal of its own, which must not abort once the call has ended.
+    const controller = new AbortController()
+    const abort = (): void => controller.abort(stop.reason)
+    if (stop.aborted) abort()
+    stop.addEventListener('abort', abort)
     try {
       const idempotencyKey = `${this.gid}:${branch}:${operation}`
       const work = (async () =>
-        spec.run({ id: this.id, gid: this.gid, branch, operation, attempt, idempotencyKey, signal: combined.controller.signal }))().then(
+        spec.run({ id: this.id, gid: this.gid, branch, operation, attempt, idempotencyKey, signal: controller.signal }))().then(
         (value) => this.#checkResult(value, branch),
         (error: unknown) => ({ error: error ?? new Error('nothing was thrown') }),
       )
@@ -214,10 +218,10 @@ export class OwnedRun {
       const end = await withClockTimeout(this.#dependencies.clock, owned, limits.timeoutMs, null)
       if (end !== null) return end
       const error = new HeadraceError('saga-step-timeout', `${operation} of '${branch}' did not finish within ${limits.timeoutMs} ms.`)
-      combined.controller.abort(error)
+      controller.abort(error)
       return { error }
     } finally {
-      combined.unlink()
+      stop.removeEventListener('abort', abort)
     }
   }
 

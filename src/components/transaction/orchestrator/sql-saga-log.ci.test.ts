@@ -6,7 +6,6 @@ import { mysql } from '../../../entries/mysql.ts'
 import { postgres } from '../../../entries/postgres.ts'
 import { sagaLogConformance } from '../../../../test/support/transaction/saga-log-conformance.ts'
 import { newDatabase } from '../../../../test/support/shared-servers.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { serverMissing } from '../../../../test/support/dev-servers/servers.ts'
 import { TcpProxy } from '../../../../test/support/tcp-proxy.ts'
 import { enqueueSaga } from './new-run.ts'
@@ -107,7 +106,7 @@ for (const engine of ['postgres', 'mariadb'] as const) {
       const through = await connect(url.replace(/:\d+\//, `:${proxy.port}/`))
       const log = participantSagaLog(participants[0] as Participant, { statementTimeoutMs: 20_000 })
       await log.start({ id: 'cut', name: 'saga/cut', gid: 'test_1', input: '{}', owner: 'lost' })
-      const cut = deferred<void>()
+      const cut = Promise.withResolvers<void>()
       const begin = through.begin.bind(through)
       through.begin = async (start) => {
         const branch = await begin({ ...start, statementTimeoutMs: 20_000 })

@@ -3,13 +3,12 @@
  * immediately. Otherwise the saga log is polled.
  */
 import type { SagaLog, StoredRun } from './log-contract.ts'
-import { type Deferred, deferred } from '../../../std/async/deferred.ts'
 
 const idsPerReadMax = 500
 
 export class Waiters {
   readonly #log: SagaLog
-  readonly #byId = new Map<string, Set<Deferred<StoredRun | null>>>()
+  readonly #byId = new Map<string, Set<PromiseWithResolvers<StoredRun | null>>>()
   #count = 0
 
   constructor(log: SagaLog) {
@@ -22,7 +21,7 @@ export class Waiters {
 
   /** Resolves with the run once it is no longer running, or with null if the run does not exist. */
   async wait(id: string, signal: AbortSignal): Promise<StoredRun | null> {
-    const waiter = deferred<StoredRun | null>()
+    const waiter = Promise.withResolvers<StoredRun | null>()
     const onAbort = (): void => waiter.reject(signal.reason)
     const waiting = this.#byId.get(id) ?? new Set()
     waiting.add(waiter)
@@ -60,7 +59,7 @@ export class Waiters {
   }
 }
 
-function resolveIfEnded(waiters: Iterable<Deferred<StoredRun | null>>, run: StoredRun | undefined): void {
+function resolveIfEnded(waiters: Iterable<PromiseWithResolvers<StoredRun | null>>, run: StoredRun | undefined): void {
   if (run?.status === 'running') return
   for (const waiter of waiters) waiter.resolve(run ?? null)
 }

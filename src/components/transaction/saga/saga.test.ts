@@ -3,7 +3,6 @@ import { z } from 'zod'
 import { listen } from '../../../std/diagnostics.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { memorySagaLog, type MemorySagaLogOptions, MemorySagaStore } from '../../../entries/memory.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import { createRandom } from '../../../std/random.ts'
 import { listRuns, redriveRun, showRun } from '../orchestrator/inspect.ts'
 import { createOrchestrator } from '../orchestrator/orchestrator.ts'
@@ -124,7 +123,7 @@ describe('a saga', () => {
 
   it('aborts the signals of the other steps in a failed group, and waits for those steps before it undoes them', async () => {
     const callLog: string[] = []
-    const aborted = deferred<void>()
+    const aborted = Promise.withResolvers<void>()
     const saga = defineSaga('group', {
       input,
       steps: (steps) =>
@@ -240,14 +239,14 @@ describe('a saga', () => {
       },
     })
     const counts: string[] = []
-    let changed = deferred<void>()
+    let changed = Promise.withResolvers<void>()
     const stop = listen('headrace:saga-census', ({ deployment, runs }) => {
       counts.push(
         runs.map(({ kind, name, status, count, oldestMs }) => `${kind} ${name} ${status} ${count}${oldestMs > 0 ? ' old' : ''}`).join(', '),
       )
       expect(deployment).toBe('test')
       changed.resolve()
-      changed = deferred<void>()
+      changed = Promise.withResolvers<void>()
     })
     const until = async (line: string): Promise<void> => {
       while (counts.at(-1) !== line) await changed.promise
@@ -338,7 +337,7 @@ describe('a saga', () => {
 
   it('parks a run if a step that was already called has been removed from the definition', async () => {
     const store = new MemorySagaStore()
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     const before = defineSaga('trip', {
       input,
       steps: (steps) =>
@@ -370,7 +369,7 @@ describe('an orchestrator', () => {
   it('takes over the runs of a dead orchestrator, without repeating the steps that the journal records as done', async () => {
     const store = new MemorySagaStore()
     const callLog: string[] = []
-    const hang = deferred<void>()
+    const hang = Promise.withResolvers<void>()
     const stuck = trip(callLog, { 'do hotel': () => hang.promise })
     const log = memorySagaLog({ store })
     const first = open({ runs: [stuck], log })
@@ -402,7 +401,7 @@ describe('an orchestrator', () => {
   it('abandons a run that another process has taken over, and never writes to that run again', async () => {
     const store = new MemorySagaStore()
     const callLog: string[] = []
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     let signal: AbortSignal | undefined
     const slow = defineSaga('two', {
       input,
@@ -457,7 +456,7 @@ describe('an orchestrator', () => {
 
   it('executes at most runsMax runs, queues up to startsMax more, and refuses the next run before storing it', async () => {
     const store = new MemorySagaStore()
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     let most = 0
     let now = 0
     const saga = defineSaga('slow', {
@@ -485,7 +484,7 @@ describe('an orchestrator', () => {
   })
 
   it('limits the number of waiting callers, and lets a caller stop waiting without affecting the run', async () => {
-    const gate = deferred<void>()
+    const gate = Promise.withResolvers<void>()
     const saga = defineSaga('slow', { input, steps: (steps) => steps.step('a', { do: () => gate.promise, undo: () => undefined }) })
     const orchestrator = open({ runs: [saga], waitersMax: 1 })
     const run = await orchestrator.start(saga, 'a', { person: 'x' })

@@ -6,7 +6,7 @@
  * mark, which may match the key of another row. So each value is written as a literal of the column's own type. A key
  * that no row can have is written as null, which matches nothing.
  */
-import { isDate } from '../../../std/date.ts'
+import { isDate } from 'node:util/types'
 import { microsecondsOf, withMicroseconds } from '../../../std/precise-dates.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'

@@ -5,8 +5,8 @@
  * numbers are written exactly. Bound parameters are not used, because the server computes with a double if an integer
  * above 2^53 or a decimal is bound as a parameter.
  */
+import { isDate } from 'node:util/types'
 import type { SqlValue } from '../../contract.ts'
-import { isDate } from '../../../std/date.ts'
 import { preciseIsoText } from '../../../std/precise-dates.ts'
 import { invalidValueError } from '../../../connections/constraint-violation.ts'
 import { valueRefusedError } from '../../../std/errors/value-refused.ts'

@@ -3,7 +3,6 @@
  * A write to a table may reach its partitions and inheritance children, so their constraints count as the table's own.
  */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
-import { entryOf } from '../../../std/collections/entry-of.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { readsLastIdSql } from '../scopes/last-ids.ts'
 import { runQuery, columnSchemasOf, readsLastId } from '../../sql/table-schema.ts'
@@ -353,7 +352,7 @@ export const tableCatalog: TableCatalog = {
 
   // This statement may share a message with COMMIT. So it must fail on the server if a definition has changed.
   verify(database, tables) {
-    const text = entryOf(versionChecks, tables, () => versionCheckOf(tables))
+    const text = versionChecks.getOrInsertComputed(tables, () => versionCheckOf(tables))
     return runQuery(database, text).then(([row]) => clockIn(row))
   },
 

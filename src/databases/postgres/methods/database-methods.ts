@@ -39,7 +39,6 @@ import { inColumnCollation, groupsOf, mayHaveDuplicateKeys, collateClause } from
 import { withMoneyAsText } from './money.ts'
 import { rawStatement } from './raw-sql.ts'
 import { definitionChanged } from '../../../connections/postgres/errors.ts'
-import { entryOf } from '../../../std/collections/entry-of.ts'
 import { withinSizeLimits } from '../../../connections/postgres/size-limits.ts'
 import { nameLiteral } from '../../../connections/postgres/schema.ts'
 import { readAllReturned, readCount, readRows, type Statement } from './statement.ts'
@@ -110,7 +109,7 @@ export class DatabaseMethods {
       built = new Map()
       this.#built.set(types, built)
     }
-    return entryOf(built, shape, build) as T
+    return built.getOrInsertComputed(shape, build) as T
   }
 
   #unverified(call: TableCall, metadata: TableMetadata): Statement {

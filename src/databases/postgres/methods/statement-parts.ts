@@ -2,8 +2,8 @@
  * Builds the pieces of SQL that the statements of the bulk database methods share: the input rows, the type guard and
  * the RETURNING clause. `database-methods.ts` explains how these pieces work.
  */
+import { isDate } from 'node:util/types'
 import type { Row, SqlValue } from '../../contract.ts'
-import { isDate } from '../../../std/date.ts'
 import { microsecondsOf } from '../../../std/precise-dates.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { positionsColumn } from '../../sql/returning.ts'

@@ -7,7 +7,6 @@
  */
 import { versionCheck } from '../../../connections/postgres/errors.ts'
 import type { PipelineStatement, Result } from '../../../connections/postgres/pipeline.ts'
-import { entryOf } from '../../../std/collections/entry-of.ts'
 import { isCatalogQuery, mentionedIn } from '../../sql/table-schema.ts'
 import { isRead, type MethodCall, type TableCall } from '../../sql/method-call.ts'
 import { isDescribeQuery, withoutNameChecks } from '../catalog/declared-tables.ts'
@@ -206,7 +205,7 @@ export class CommandScope {
     if (this.#path === null)
       before.push({ ...nameResolutionQuery, onResult: (result) => (path.schemas = nameResolutionOf(result).schemas) })
     this.#path = path
-    entryOf(this.#pathsByTable, call.table, () => new Set()).add(path)
+    this.#pathsByTable.getOrInsertComputed(call.table, () => new Set()).add(path)
   }
 
   end(): void {

@@ -34,11 +34,9 @@ const caches = new WeakMap<TableMetadataCache, Map<string, TableMetadataCache>>(
 /** Returns the cache that replaces a database's `usual` cache. `resolution` is null if no setting may have changed. */
 export function catalogFor(usual: TableMetadataCache, resolution: NameResolution | null): TableMetadataCache {
   if (resolution === null) return usual
-  const known = caches.get(usual) ?? new Map<string, TableMetadataCache>()
-  caches.set(usual, known)
+  const known = caches.getOrInsertComputed(usual, () => new Map<string, TableMetadataCache>())
   const key = `${resolution.role}\0${resolution.schemas}`
-  const cache = known.get(key) ?? new TableMetadataCache()
-  known.set(key, cache)
+  const cache = known.getOrInsertComputed(key, () => new TableMetadataCache())
   if (known.size > cachesMax) known.delete(known.keys().next().value as string)
   return cache
 }

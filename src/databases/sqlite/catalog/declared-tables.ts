@@ -2,7 +2,7 @@
  * Reads the definitions of the tables that an app declares with `table()` from SQLite. Check constraints and collations
  * are parsed from the CREATE TABLE text, because SQLite reports them nowhere else.
  */
-import { isDate } from '../../../std/date.ts'
+import { isDate } from 'node:util/types'
 import type { ReadDatabase, Row } from '../../contract.ts'
 import { runQuery, columnSchemasOf, readsLastId, tableChangedError } from '../../sql/table-schema.ts'
 import { nextIds } from '../../sql/id-reservation.ts'

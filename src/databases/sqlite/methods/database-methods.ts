@@ -14,8 +14,8 @@
  * a value with the column, and never with another value.
  */
 import type { DatabaseSync, StatementSync } from 'node:sqlite'
+import { isDate } from 'node:util/types'
 import type { Row, InternalSelectOptions, SqlValue } from '../../contract.ts'
-import { isDate } from '../../../std/date.ts'
 import { HeadraceError } from '../../../std/errors/errors.ts'
 import { errorMessage } from '../../../std/errors/thrown-values.ts'
 import { isStorable } from '../../../std/text/storable-text.ts'
@@ -177,9 +177,7 @@ export class DatabaseMethods {
   }
 
   #operandsOf(statement: StatementSync, parts: readonly string[]): readonly boolean[] {
-    const operands = this.#operands.get(statement) ?? findArithmeticOperands(parts)
-    this.#operands.set(statement, operands)
-    return operands
+    return this.#operands.getOrInsertComputed(statement, () => findArithmeticOperands(parts))
   }
 
   /** Returns the distinct values that a database method must look up in one column. */

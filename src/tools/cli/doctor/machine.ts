@@ -1,5 +1,6 @@
 /** The checks of `headrace doctor` for the machine: the Node.js version, SQLite, the limits on connections, memory and the clock. */
 import { availableParallelism } from 'node:os'
+import { isSupportedNode, nodeVersionMin } from '../../../std/os/node-version.ts'
 import { formatBytes, formatCount } from '../../../std/text/format.ts'
 import { memoryBytes } from '../../../std/os/machine.ts'
 import { listenBacklog, reservedFiles } from '../../../std/os/socket-limits.ts'
@@ -10,12 +11,8 @@ interface ConnectionLimits {
   readonly watchersMax: number
 }
 
-/** In earlier versions, `node:sqlite` can omit a column that another program has just added. */
-const nodeVersionMin = '26.10'
-
 export function checkNode(version: string = process.versions.node): Finding {
-  if (version.localeCompare(nodeVersionMin, 'en', { numeric: true }) < 0)
-    return finding('node', 'error', `Node ${version}`, `Install Node ${nodeVersionMin} or newer.`)
+  if (!isSupportedNode(version)) return finding('node', 'error', `Node ${version}`, `Install Node ${nodeVersionMin} or newer.`)
   return finding('node', 'ok', `Node ${version}`)
 }
 

@@ -3,7 +3,6 @@ import type { Command } from 'commander'
 import { partitionsLabel } from '../../../operate/doctor/cluster-diagnostics.ts'
 import { roleOf } from '../../../operate/nodes/inspect.ts'
 import type { PartitionView } from '../../../link/partition-contract.ts'
-import { groupBy } from '../../../std/collections/group-by.ts'
 import { formatCount, formatDuration } from '../../../std/text/format.ts'
 import { wrapAction } from '../shell/subcommand-runner.ts'
 import { exitCodes } from '../shell/exit-codes.ts'
@@ -71,7 +70,7 @@ function printPartitions(terminal: Terminal, partitions: readonly PartitionView[
   ])
   terminal.print()
   for (const line of formatTable([heading, ...rows], ['left', 'left', 'left', 'right', 'right', 'right'])) terminal.print(line)
-  for (const [problem, same] of groupBy(partitions, ({ problem }) => problem)) {
+  for (const [problem, same] of Map.groupBy(partitions, ({ problem }) => problem)) {
     if (problem === null) continue
     terminal.print()
     terminal.print(`${partitionsLabel(same.map(({ partition }) => partition))}: ${problem}`)

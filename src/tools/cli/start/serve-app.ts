@@ -9,7 +9,6 @@ import { resolveServerOptions } from '../../../edge/options.ts'
 import { serverTable } from '../../../app/http-limits.ts'
 import { ChildSupervisor } from '../../../process/child-supervisor.ts'
 import { NodeProcesses } from '../../../process/node-processes.ts'
-import { deferred } from '../../../std/async/deferred.ts'
 import type { HeadraceError } from '../../../std/errors/errors.ts'
 import { formatDuration, formatZonedTime, pluralize } from '../../../std/text/format.ts'
 import { aborted, withAbort, withTimeout } from '../../../std/async/timeout.ts'
@@ -53,7 +52,7 @@ export async function serveApp(terminal: Terminal, options: StartOptions, file: 
     ...(queue === undefined || queue === '' ? {} : { queue }),
     log,
   })
-  const failure = deferred<HeadraceError>()
+  const failure = Promise.withResolvers<HeadraceError>()
   node.failure.then(failure.resolve, failure.reject)
   // Startup may wait a long time for a file or a database, so a shutdown signal must be able to interrupt it.
   const opening: Promise<Listener> = edges === 1 ? openEdge(node, options, log) : openEdges(node, options, edges, log, failure.resolve)

@@ -5,7 +5,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { onFinished } from '../../concurrent.ts'
-import { type Deferred, deferred } from '../../../../src/std/async/deferred.ts'
 
 export interface InterceptedRequest {
   /** Sends the intercepted request to etcd, and resolves when etcd has responded. The original sender does not receive the response. */
@@ -26,7 +25,7 @@ export interface RequestProxy {
 
 /** Starts a proxy to the etcd server on `port`. The proxy stops when the test finishes. */
 export async function startRequestProxy(port: number): Promise<RequestProxy> {
-  let wanted: { readonly text: string; readonly caught: Deferred<InterceptedRequest> } | null = null
+  let wanted: { readonly text: string; readonly caught: PromiseWithResolvers<InterceptedRequest> } | null = null
   let delayMs = 0
   let refuses = false
   const sockets: Socket[] = []
@@ -62,7 +61,7 @@ export async function startRequestProxy(port: number): Promise<RequestProxy> {
   return {
     url: `etcd://127.0.0.1:${(server.address() as AddressInfo).port}`,
     intercept(text) {
-      wanted = { text, caught: deferred() }
+      wanted = { text, caught: Promise.withResolvers() }
       return wanted.caught.promise
     },
     delay(ms) {

@@ -14,7 +14,6 @@
  */
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { pause } from '../../../../std/async/backoff.ts'
-import { deferred } from '../../../../std/async/deferred.ts'
 import { HeadraceError } from '../../../../std/errors/errors.ts'
 import { withTimeout } from '../../../../std/async/timeout.ts'
 import { acknowledge, brokerCall, flushAcknowledgements, queueStateOf, withChannel } from '../channel-calls.ts'
@@ -146,7 +145,7 @@ async function holdFirst(
 ): Promise<ConsumeMessage[]> {
   const messages: ConsumeMessage[] = []
   await brokerCall(options, `inspecting queue '${queue}'`, channel.prefetch(prefetch))
-  let more = deferred<void>()
+  let more = Promise.withResolvers<void>()
   channel.on('close', () => more.resolve())
   const deliver = (raw: ConsumeMessage | null): void => {
     if (raw !== null && messages.length < count) messages.push(raw)
@@ -155,7 +154,7 @@ async function holdFirst(
   await brokerCall(options, `inspecting queue '${queue}'`, channel.consume(queue, deliver))
   for (let seen = -1; seen < messages.length && messages.length < count;) {
     seen = messages.length
-    more = deferred()
+    more = Promise.withResolvers()
     await withTimeout(more.promise, quietMs)
     // Probe the broker, so that an unresponsive or disconnected broker is not mistaken for a queue without further messages.
     if (messages.length === seen) await queueStateOf(channel, options, queue)

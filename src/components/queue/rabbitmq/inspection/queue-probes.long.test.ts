@@ -5,7 +5,6 @@
 import { connect } from 'amqplib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { pause } from '../../../../std/async/backoff.ts'
-import { deferred } from '../../../../std/async/deferred.ts'
 import { withTimeout } from '../../../../std/async/timeout.ts'
 import { type RabbitmqServer, serverMissing, startRabbitmq } from '../../../../../test/support/dev-servers/servers.ts'
 import { type QueueTopic, sharedPartition } from '../../contract.ts'
@@ -165,7 +164,7 @@ describe.skipIf(missing !== null)(`the operator API on RabbitMQ${missing === nul
     const topic = await opened(newTopic(), { timeoutMs: 3_000 })
     await put(topic, deadLetterQueueName(topic.name, group), 100)
     expect(await total(topic, 'dead')).toBe(100)
-    const holds = deferred<void>()
+    const holds = Promise.withResolvers<void>()
     const url = await interceptedUrl(server.url, (piece) => (piece.includes('m-0') ? new Promise(() => holds.resolve()) : piece))
     const { engine, proxy } = await newClient({ ...server, port: Number(new URL(url).port) }, { timeoutMs: 600_000 })
     const killed = refusal(dead(await declare(engine, topic.name)))

@@ -26,7 +26,6 @@ import { randomBytes } from 'node:crypto'
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../../../std/errors/errors.ts'
 import type { Tries } from '../../contract.ts'
-import { type Deferred, deferred } from '../../../../std/async/deferred.ts'
 import { isRetryable } from '../../../../std/async/retry.ts'
 import { Lifetime } from '../../../../std/async/lifetime.ts'
 import { Coalescer } from '../../../../std/async/coalescer.ts'
@@ -68,7 +67,7 @@ const newNonce = (): string => randomBytes(9).toString('base64url')
 export class LeaseToken {
   readonly #host: BrokerContext
   readonly #queue: string
-  readonly #awaitedEchoes = new Map<string, Deferred<boolean>>()
+  readonly #awaitedEchoes = new Map<string, PromiseWithResolvers<boolean>>()
   readonly #attemptCounts = new Map<string, readonly [number, number]>()
   readonly #heldRecords = new Set<{ readonly record: LeaseRecord | null; readonly raw: ConsumeMessage; readonly at: number }>()
   readonly #channel: Channel
@@ -246,7 +245,7 @@ export class LeaseToken {
   async #send(content: Omit<LeaseRecord, 'nonce'>, waitMs: number, nonce = newNonce()): Promise<boolean> {
     const record: LeaseRecord = { ...content, nonce }
     if (this.#lifetime.isClosed) return false
-    const echo = deferred<boolean>()
+    const echo = Promise.withResolvers<boolean>()
     this.#awaitedEchoes.set(record.nonce, echo)
     try {
       const [confirmation] = await this.#host.publisher.send([

@@ -16,7 +16,6 @@
 import type { ConfirmChannel, Options } from 'amqplib'
 import { HeadraceError } from '../../../../std/errors/errors.ts'
 import { backoffMs, pause } from '../../../../std/async/backoff.ts'
-import { type Deferred, deferred } from '../../../../std/async/deferred.ts'
 import { Deque } from '../../../../std/collections/deque.ts'
 import { detach } from '../../../../std/async/detach.ts'
 import { Lifetime } from '../../../../std/async/lifetime.ts'
@@ -56,7 +55,7 @@ export function checkConfirmed(messages: readonly Outgoing[], confirmations: rea
 
 interface SendCall {
   readonly confirmations: Confirmation[]
-  readonly result: Deferred<Confirmation[]>
+  readonly result: PromiseWithResolvers<Confirmation[]>
   remaining: number
   isDone: boolean
 }
@@ -147,7 +146,7 @@ export class Publisher {
     if (this.#hasWork() && this.#waiting.length + messages.length > this.#options.waitingMax) return Promise.reject(this.#overloadedError())
     const large = performance.now() < this.#bytesMaxUntil ? messages.find((message) => this.#isTooLarge(message)) : undefined
     if (large !== undefined) return Promise.reject(this.#tooLargeError(large))
-    const call: SendCall = { confirmations: [], result: deferred(), remaining: messages.length, isDone: false }
+    const call: SendCall = { confirmations: [], result: Promise.withResolvers(), remaining: messages.length, isDone: false }
     for (const [index, message] of messages.entries())
       this.#waiting.push({
         call,

@@ -13,7 +13,6 @@
 import { randomUUID } from 'node:crypto'
 import type { Channel, ConsumeMessage } from 'amqplib'
 import { HeadraceError } from '../../../../std/errors/errors.ts'
-import { deferred } from '../../../../std/async/deferred.ts'
 import { detach } from '../../../../std/async/detach.ts'
 import { Lifetime } from '../../../../std/async/lifetime.ts'
 import { Coalescer } from '../../../../std/async/coalescer.ts'
@@ -140,7 +139,7 @@ export class StatusLog {
     // An alarm would block the mark. But no other entry can be written either, so there is nothing to wait for.
     if (this.#index === null || publisher.isBlocked) return
     const mark = markPrefix + randomUUID()
-    const caughtUp = deferred<void>()
+    const caughtUp = Promise.withResolvers<void>()
     const stop = this.watch(mark, caughtUp.resolve)
     try {
       await this.append('', mark, '')
@@ -177,7 +176,7 @@ export class StatusLog {
     const { consuming, options } = this.#host
     const mark = randomUUID()
     const index = new StatusIndex()
-    const caughtUp = deferred<boolean>()
+    const caughtUp = Promise.withResolvers<boolean>()
     const reader = new Lifetime()
     let bytes = 0
     reader.onClose(() => {

@@ -1,7 +1,6 @@
 /** The items of one kind. The operator can narrow them to one cause, and select many at once. */
 import { useMemo, useState } from 'preact/hooks'
 import type { AttentionGroup, AttentionItem, AttentionKind } from '../../../../std/attention-contract.ts'
-import { groupBy } from '../../../../std/collections/group-by.ts'
 import { errorPattern } from '../../../../std/errors/error-pattern.ts'
 import { formatCount } from '../../../../std/text/format.ts'
 import { Code } from '../../components/code.tsx'
@@ -23,7 +22,7 @@ const causeOf = ({ name, id, message }: AttentionItem): string => `${name} ${err
 
 export function Group({ group, ask }: { readonly group: AttentionGroup; readonly ask: Ask }) {
   const { kind, total, isComplete, errors } = group
-  const causes = useMemo(() => groupBy(group.items, causeOf), [group.items])
+  const causes = useMemo(() => Map.groupBy(group.items, causeOf), [group.items])
   const [cause, setCause] = useRemembered(`cause ${kind}`, () => '')
   const [rows, setRows] = useRemembered(`rows ${kind}`, () => firstRows)
   const [refs, setRefs] = useState<ReadonlySet<string>>(new Set())

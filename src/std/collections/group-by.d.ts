@@ -1,0 +1,4 @@
+interface MapConstructor {
+  /** No group is empty, which TypeScript's own declaration does not show. */
+  groupBy<Key, Item>(items: Iterable<Item>, keyOf: (item: Item, index: number) => Key): Map<Key, [Item, ...Item[]]>
+}
