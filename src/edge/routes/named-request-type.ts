@@ -1,3 +1,4 @@
+/** The type of the requests that the command and query routes share. */
 import type { FastifyRequest } from 'fastify'
 
 /** A request whose path names a command or a query. */
