@@ -77,6 +77,24 @@ test('a file gets the aliases of the referenced project that includes it', () =>
   expect(resolved('@/db', folder)).toBe(join(folder, 'src/db.ts'))
 })
 
+test('a referenced project also applies to the files that its included files import', () => {
+  const folder = writeProject({
+    'tsconfig.json': { files: [], references: [{ path: './tsconfig.app.json' }] },
+    'tsconfig.app.json': { include: ['*.ts'], compilerOptions: { paths: { '@/*': ['./src/*'] } } },
+    'src/db.ts': '',
+  })
+  expect(resolved('@/db', folder)).toBe(join(folder, 'src/db.ts'))
+})
+
+test('a jsconfig.json is preferred to a tsconfig.json that is further away', () => {
+  const folder = writeProject({
+    'tsconfig.json': {},
+    'src/jsconfig.json': { compilerOptions: { paths: { '@/*': ['./*'] } } },
+    'src/db.js': '',
+  })
+  expect(resolved('@/db', folder)).toBe(join(folder, 'src/db.js'))
+})
+
 test.each<[string, string, ProjectFiles]>([
   ['pg', 'its alias names only types', { ...paths({ pg: ['./types/pg.d.ts'] }), 'types/pg.d.ts': '' }],
   ['pg', 'its alias names the package', { ...paths({ '*': ['./node_modules/*'] }), 'node_modules/pg/index.js': '' }],

@@ -39,8 +39,8 @@ export class Tsconfigs {
   of(source: string): Tsconfig | null {
     const file = resolve(source)
     if (file.includes(`${sep}node_modules${sep}`)) return null
-    const find = (name: string): string | undefined => library().findTsconfig(dirname(file), name, this.#searches)
-    const nearestFile = find('tsconfig.json') ?? find('jsconfig.json')
+    const found = ['tsconfig.json', 'jsconfig.json'].flatMap((name) => library().findTsconfig(dirname(file), name, this.#searches) ?? [])
+    const [nearestFile] = found.toSorted((a, b) => dirname(b).length - dirname(a).length)
     if (nearestFile === undefined) return null
     const nearest = this.#read(resolve(nearestFile))
     if (nearest.includes(file)) return nearest
@@ -53,18 +53,19 @@ export class Tsconfigs {
 }
 
 function readTsconfig(file: string): Tsconfig {
-  const { createFilesMatcher, createPathsMatcher, parseTsconfig } = library()
+  const { createPathsMatcher, parseTsconfig } = library()
   try {
     const config = parseTsconfig(file)
-    // Without the second argument, the library may write a file to find out whether names are case-sensitive.
-    const matchFile = createFilesMatcher({ path: file, config }, true)
+    // A project also has the files that its included files import, so only the part before the first wildcard is compared.
+    const patterns = [...(config.files ?? []), ...(config.include ?? (config.files === undefined ? ['.'] : []))]
+    const included = patterns.map((pattern) => resolve(dirname(file), pattern.replace(/[^\\/]*[*?].*/, '')))
     const references = (config.references ?? []).map(({ path }) => (path.endsWith('.json') ? path : join(path, 'tsconfig.json')))
     return {
       file,
       options: config.compilerOptions ?? {},
       references: references.map((path) => resolve(dirname(file), path)),
       problem: null,
-      includes: (source) => matchFile(source) !== undefined,
+      includes: (source) => included.some((path) => source === path || source.startsWith(path + sep)),
       targetsOf: createPathsMatcher({ path: file, config }) ?? (() => []),
     }
   } catch (error) {
