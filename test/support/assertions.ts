@@ -1,4 +1,4 @@
-/** Assertions that the released conformance suites share with Headrace's own tests. They need no test runner. */
+/** Assertions that the conformance suites share with other tests. They need no test runner. */
 import assert from 'node:assert/strict'
 import { pause } from '../../src/std/async/backoff.ts'
 import { HeadraceError } from '../../src/std/errors/errors.ts'

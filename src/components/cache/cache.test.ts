@@ -29,7 +29,7 @@ function gate<T>(): {
   readonly fail: (error: unknown, call?: number) => void
   readonly floors: number[]
 } {
-  const pendingLoads: ReturnType<typeof Promise.withResolvers<T>>[] = []
+  const pendingLoads: PromiseWithResolvers<T>[] = []
   const floors: number[] = []
   return {
     load: ({ floor }) => {

@@ -10,7 +10,7 @@ afterEach(() => void vi.useRealTimers())
  * errors, depending on `failureMode`.
  */
 function watched(failureMode: 'silent' | 'refuses', silent: string | null = 'It is silent.') {
-  let recovery: ReturnType<typeof Promise.withResolvers<void>> | null = null
+  let recovery: PromiseWithResolvers<void> | null = null
   const probe = async (): Promise<void> => {
     if (recovery !== null && failureMode === 'refuses') throw new Error('It refuses.')
     await recovery?.promise

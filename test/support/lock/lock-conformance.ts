@@ -33,7 +33,7 @@ const longMs = 30_000
 const shortMs = 300
 /** The duration of leases and waits that a correct engine never waits out. */
 const hourMs = 3_600_000
-/** How long a test waits before it reports a hang. Some test runners have no timeout of their own. */
+/** How long a test waits before it reports a hang. */
 const hangMs = 120_000
 let keys = 0
 const newKey = (): string => `conformance:${process.pid}:${Date.now().toString(36)}:${keys++}`
@@ -102,20 +102,12 @@ class Client {
   }
 
   #push(id: string): PromiseWithResolvers<number> {
-    return getOrCreate(this.#pushes, id, Promise.withResolvers<number>)
+    return this.#pushes.getOrInsertComputed(id, () => Promise.withResolvers<number>())
   }
 
   #break(id: string): PromiseWithResolvers<void> {
-    return getOrCreate(this.#breaks, id, Promise.withResolvers<void>)
+    return this.#breaks.getOrInsertComputed(id, () => Promise.withResolvers<void>())
   }
-}
-
-function getOrCreate<V>(map: Map<string, V>, key: string, make: () => V): V {
-  const known = map.get(key)
-  if (known !== undefined) return known
-  const value = make()
-  map.set(key, value)
-  return value
 }
 
 export function lockConformance(runner: TestRunner, name: string, harness: LockHarness): void {
