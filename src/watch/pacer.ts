@@ -102,8 +102,8 @@ export class Pacer {
     if (now - startedAt >= Math.max(adjustMs, chargedMs * 1.05)) {
       const { active } = performance.eventLoopUtilization()
       const otherWork = Math.max(0, active - activeMs - chargedMs) / (now - startedAt)
-      // Other work counts more than twice, because it would take more time if the watchers left more.
-      this.#share = Math.max(this.#shareMin, Math.min(shareMax, 1 - 2.5 * otherWork))
+      // Other work counts more than its time, because it would take more time if the watchers left more.
+      this.#share = Math.max(this.#shareMin, Math.min(shareMax, 1 - 1.6 * otherWork))
       this.#period = { startedAt: now, activeMs: active, chargedMs: 0 }
     }
     this.#creditMs = Math.min(balanceMsMax, this.#creditMs + (now - this.#creditedAt) * this.#share)

@@ -75,7 +75,7 @@ export class EventOutput {
   readonly #onWritable: () => void
   /** The response, or the calls that wait for it while the server's hooks run. */
   #target: ServerResponse | (() => void)[] = []
-  /** A shared chunk costs one write to this socket. Through the response, watchers get a quarter of the results in the same time. */
+  /** A shared chunk costs one write to this socket. The response would frame it again for each watcher, in four writes. */
   #socket: Socket | null = null
 
   constructor(onWritable: () => void) {
