@@ -86,6 +86,14 @@ test('a referenced project also applies to the files that its included files imp
   expect(resolved('@/db', folder)).toBe(join(folder, 'src/db.ts'))
 })
 
+test('a referenced project that cannot be read is reported, and not skipped', () => {
+  const folder = writeProject({
+    'tsconfig.json': { files: [], references: [{ path: './tsconfig.app.json' }] },
+    'tsconfig.app.json': { extends: './base.json', include: ['src'] },
+  })
+  expect(new Tsconfigs().of(join(folder, 'src/app.tsx'))?.problem).toContain('tsconfig.app.json cannot be read')
+})
+
 test('a jsconfig.json is preferred to a tsconfig.json that is further away', () => {
   const folder = writeProject({
     'tsconfig.json': {},

@@ -44,7 +44,9 @@ export class Tsconfigs {
     if (nearestFile === undefined) return null
     const nearest = this.#read(resolve(nearestFile))
     if (nearest.includes(file)) return nearest
-    return nearest.references.map((each) => this.#read(each)).find((each) => each.includes(file)) ?? nearest
+    const references = nearest.references.map((each) => this.#read(each))
+    // A reference that cannot be read may be the one that includes the file.
+    return references.find((each) => each.includes(file)) ?? references.find(({ problem }) => problem !== null) ?? nearest
   }
 
   #read(file: string): Tsconfig {
