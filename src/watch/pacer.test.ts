@@ -4,7 +4,7 @@ import { Lifetime } from '../std/async/lifetime.ts'
 import { Pacer } from './pacer.ts'
 
 /** Runs tasks on a simulated clock, and returns their share of the time in the second half of the run. Other work fills `otherLoad` of the remaining time. */
-async function shareOfTasks(otherLoad: number, ms: number): Promise<number> {
+async function shareOfTasks(otherLoad: number, ms: number, options = {}): Promise<number> {
   let [now, active, taskMs, adjustedAt] = [0, 0, 0, 0]
   const [lifetime, ended] = [new Lifetime(), Promise.withResolvers<number>()]
   onTestFinished(() => void vi.restoreAllMocks())
@@ -17,7 +17,7 @@ async function shareOfTasks(otherLoad: number, ms: number): Promise<number> {
     setImmediate(action)
     return () => {}
   })
-  const queue = new Pacer(lifetime).createQueue(1)
+  const queue = new Pacer(lifetime, options).createQueue(1)
   const task = async (): Promise<void> => {
     // A load in the same process does its work after an `await`.
     await Promise.resolve()
@@ -37,6 +37,12 @@ test.each([
   [200, 'a busy', 1, 0.07],
 ])('tasks of %i ms keep to their share of %s process', async (ms, _, otherLoad, share) => {
   expect(await shareOfTasks(otherLoad, ms)).toBeCloseTo(share, 2)
+})
+
+test('a lower weight of other work leaves more time to tasks, except in a busy process', async () => {
+  expect(await shareOfTasks(0.5, 1)).toBeCloseTo(0.07, 2)
+  expect(await shareOfTasks(0.5, 1, { otherWorkWeight: 1.6 })).toBeGreaterThan(0.5)
+  expect(await shareOfTasks(1, 1, { otherWorkWeight: 1.6 })).toBeCloseTo(0.07, 2)
 })
 
 test('urgent tasks go first without starving the others, and a queued task can become urgent', async () => {

@@ -6,7 +6,6 @@ import { performance } from 'node:perf_hooks'
 import { detach } from '../std/async/detach.ts'
 import type { Lifetime } from '../std/async/lifetime.ts'
 
-const shareMinDefault = 0.07
 const shareMax = 0.9
 const adjustMs = 100
 /** The maximum time for which tasks run before the event loop gets a turn. */
@@ -27,9 +26,17 @@ type Task = () => Promise<void> | void
 /** Estimates the time that a process needs for a request over a link and for its reply. */
 export const requestCostMs = (replyLength = 0): number => 0.1 + replyLength / 100_000
 
+interface PacerOptions {
+  /** The share of a busy process. */
+  readonly shareMin?: number
+  /** Other work counts this many times, because it would take more time if the watchers left more. Must be above 1. */
+  readonly otherWorkWeight?: number
+}
+
 export class Pacer {
   readonly #lifetime: Lifetime
   readonly #shareMin: number
+  readonly #otherWorkWeight: number
   /** The queues that can start a task. They take turns. */
   readonly #ready = new Set<TaskQueue>()
   #isScheduled = false
@@ -41,8 +48,9 @@ export class Pacer {
   #period = { startedAt: this.#creditedAt, activeMs: performance.eventLoopUtilization().active, chargedMs: 0 }
 
   /** No task starts after `lifetime` has ended. */
-  constructor(lifetime: Lifetime, shareMin = shareMinDefault) {
+  constructor(lifetime: Lifetime, { shareMin = 0.07, otherWorkWeight = 2.5 }: PacerOptions = {}) {
     this.#shareMin = shareMin
+    this.#otherWorkWeight = otherWorkWeight
     this.#lifetime = lifetime
   }
 
@@ -102,8 +110,7 @@ export class Pacer {
     if (now - startedAt >= Math.max(adjustMs, chargedMs * 1.05)) {
       const { active } = performance.eventLoopUtilization()
       const otherWork = Math.max(0, active - activeMs - chargedMs) / (now - startedAt)
-      // Other work counts more than its time, because it would take more time if the watchers left more.
-      this.#share = Math.max(this.#shareMin, Math.min(shareMax, 1 - 1.6 * otherWork))
+      this.#share = Math.max(this.#shareMin, Math.min(shareMax, 1 - this.#otherWorkWeight * otherWork))
       this.#period = { startedAt: now, activeMs: active, chargedMs: 0 }
     }
     this.#creditMs = Math.min(balanceMsMax, this.#creditMs + (now - this.#creditedAt) * this.#share)

@@ -17,6 +17,8 @@ import { isCallerError, type Result, type Watcher } from './contract.ts'
 import { Pacer, type TaskQueue } from './pacer.ts'
 import { type GroupDependencies, type Member, type Version, WatcherGroup } from './watcher-group.ts'
 
+/** An edge is about 40% busy when its owner is saturated. The default weight would leave its watchers only the minimum share. */
+const otherWorkWeight = 1.6
 /** The share of a busy process that the periodic checks may use. */
 const checksShareMin = 0.2
 const identifyingMax = 500
@@ -42,13 +44,13 @@ export class Subscriptions {
   #stopSweeping = (): void => {}
 
   constructor(link: Link, limits: () => Pick<Limits, 'watchIdentityMs'>, onLag: OnLag = () => {}) {
-    const pacer = new Pacer(this.#lifetime)
+    const pacer = new Pacer(this.#lifetime, { otherWorkWeight })
     const onEmpty = ({ query, key }: WatcherGroup): void => void this.#groups.delete(groupIdOf(query, key))
     this.#limits = limits
     this.onLag = onLag
     this.#shared = { watch: forward(() => link).watch, lifetime: this.#lifetime, pacer, tasks: pacer.createQueue(), onEmpty }
     // The checks have their own share, so that hot keys cannot make them overdue.
-    this.#checks = new Pacer(this.#lifetime, checksShareMin).createQueue(identifyingMax)
+    this.#checks = new Pacer(this.#lifetime, { shareMin: checksShareMin }).createQueue(identifyingMax)
   }
 
   get groups(): Iterable<Pick<WatcherGroup, 'query' | 'size'>> {
