@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import type { Outcome } from 'headrace'
 import { createQueue } from 'headrace/queue'
 import { sqliteQueue } from 'headrace/sqlite'
+import pg from 'pg'
 import { expect, onTestFinished } from 'vitest'
 import { newFolder } from '../../support/home/sqlite/homes.ts'
 import { newDatabase } from '../../support/shared-servers.ts'
@@ -24,9 +25,18 @@ export interface StoredApp {
   readonly answers: Record<'sold' | 'refused' | 'acme' | 'dead' | 'skipped', Outcome>
 }
 
+/** Takes a lock that all test files of the run share, and holds it until the test finishes. */
+async function lockForTest(postgresUrl: string, name: string): Promise<void> {
+  // An advisory lock belongs to one database.
+  const client = new pg.Client(new URL('/postgres', postgresUrl).href)
+  onTestFinished(() => client.end())
+  await client.connect()
+  await client.query('select pg_advisory_lock(hashtext($1))', [name])
+}
+
 /**
- * Copies a release's stored data into a new folder and new databases. Tests that load the same layout with servers
- * cannot run concurrently, because the name of a prepared transaction must be unique on the whole server.
+ * Copies a release's stored data into a new folder and new databases. Tests that load the same data into servers take
+ * turns, because the name of a prepared transaction must be unique on the whole server.
  */
 export async function loadStoredApp(release: Release, layout: Layout): Promise<StoredApp> {
   const folder = join(import.meta.dirname, '..', release, 'apps', layout)
@@ -35,6 +45,7 @@ export async function loadStoredApp(release: Release, layout: Layout): Promise<S
   makePrivate(dataDir)
   const environment = await environmentOf(layout, dataDir, async (server) => {
     const url = await newDatabase(server)
+    if (server === 'postgres') await lockForTest(url, folder)
     for (const path of [`${server}.sql`, `${server}.prepared.sql`].map((name) => join(folder, name)))
       if (existsSync(path)) await runSql(url, readFileSync(path, 'utf8'))
     return url
