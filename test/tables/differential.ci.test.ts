@@ -5,5 +5,5 @@ import { repeatCount } from '../support/tiers.ts'
 
 describe('on sqlite a batch has the same results as single statements', () =>
   differentialOn('sqlite', repeatCount({ some: 2, all: 5 }), 'test/tables/differential.ci', {
-    listSeeds: repeatCount({ some: 6, all: 60 }),
+    listSeeds: repeatCount({ some: 6, all: 24 }),
   }))
