@@ -14,6 +14,7 @@ import { headrace, type Node, startNode } from '../cli/headrace.ts'
 import { partsOf } from '../process/processes.ts'
 import { root } from '../structure/tree.ts'
 import { afterTest, temporaryFolder } from '../support/apps.ts'
+import { poll } from '../support/concurrent.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
 
@@ -85,7 +86,7 @@ export class MonitoredStack {
     const prometheus = await startPrometheus({ rules: rules(stack.#times), targets, scrapeMs, scrapeTimeoutMs: scrapeMs })
     afterTest(() => prometheus.stop())
     stack.#prometheus = prometheus.url
-    await expect.poll(() => stack.#query('headrace:node'), { timeout: 60_000 }).toHaveLength(members.length)
+    await poll(() => stack.#query('headrace:node'), { timeout: 60_000 }).toHaveLength(members.length)
     stack.keepSending('counter.add', { name: 'hot' }, 250)
     return stack
   }

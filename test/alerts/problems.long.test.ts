@@ -8,7 +8,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import type pg from 'pg'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, test, vi } from 'vitest'
 import { fetchAdmin } from '../../src/connections/admin/fetch-admin.ts'
 import { sqliteQueue } from '../../src/entries/sqlite.ts'
 import { createQueue } from '../../src/components/queue/index.ts'
@@ -17,6 +17,7 @@ import { serverMissing } from '../support/dev-servers/servers.ts'
 import { skipSuffix, fill, smallDisk, whyNoSmallDisk, whyNoStrace } from '../crash/disk.ts'
 import { partsOf } from '../process/processes.ts'
 import { afterTest } from '../support/apps.ts'
+import { poll } from '../support/concurrent.ts'
 import { type Member, processesOf, type StackOptions, MonitoredStack } from './fixture.ts'
 
 interface ProblemCase {
@@ -250,7 +251,7 @@ const problemCases: readonly ProblemCase[] = [
       const admin = (path: string, method: 'GET' | 'POST' = 'GET') =>
         fetchAdmin(`http://127.0.0.1:${stack.last.operationsPort}/admin/${path}`, { method })
       await stack.send('fails', { name: '' })
-      await expect.poll(() => stack.firing(), { timeout: 60_000 }).toHaveLength(1)
+      await poll(() => stack.firing(), { timeout: 60_000 }).toHaveLength(1)
       await stack.first.node.stop()
       await stack.restart(stack.first)
       return async () => {
@@ -264,7 +265,10 @@ const problemCases: readonly ProblemCase[] = [
 const missing = serverMissing('prometheus') ?? serverMissing('postgres')
 const pollOptions = { timeout: 90_000, interval: 250 }
 
-describe.skipIf(missing !== null)(`Prometheus${skipSuffix(missing)}`, () => {
+// The cases mostly wait. But with more stacks at once, their starts could delay the scrapes of the others, and fire alerts.
+vi.setConfig({ maxConcurrency: 2 })
+
+describe.skipIf(missing !== null).concurrent(`Prometheus${skipSuffix(missing)}`, () => {
   for (const { name, expectedAlert, setting, skipReason, begin } of problemCases) {
     const why = skipReason?.() ?? null
     const title =
@@ -274,12 +278,12 @@ describe.skipIf(missing !== null)(`Prometheus${skipSuffix(missing)}`, () => {
 
       const end = await begin(stack)
       const expected = expectedAlert === null ? [] : [expect.stringMatching(expectedAlert)]
-      await expect.poll(() => stack.firing(), pollOptions).toEqual(expected)
+      await poll(() => stack.firing(), pollOptions).toEqual(expected)
       // Wait long enough that alerts for secondary symptoms would also fire.
       await pause(stack.scaledMs(expectedAlert === null ? 60 : 35))
       expect(await stack.firing()).toEqual(expected)
       await end()
-      await expect.poll(() => stack.firing(), pollOptions).toEqual([])
+      await poll(() => stack.firing(), pollOptions).toEqual([])
 
       expect(await stack.firedAlerts()).toEqual(expectedAlert === null ? [] : [/\w+/.exec(expectedAlert.source)?.[0]])
     })

@@ -71,7 +71,9 @@ describe('partitions apply every command and every follow-up exactly once, and r
   testFaults('files', ["a partition's process", 'killed'], ['a node', 'killed'])
   testFaults('files', ['an agent', 'killed'])
   // No other node can take over a file, and the supervisor waits for a minute before it kills a process that may be waiting for a disk.
-  for (const victim of ["a partition's process", 'an agent'] as const) testFaults('files', [victim, 'frozen'])
+  describe.concurrent('no other node exists, and', () => {
+    for (const victim of ["a partition's process", 'an agent'] as const) testFaults('files', [victim, 'frozen'])
+  })
 
   testOn('shards', 'their processes crash at each step of a delivery to another partition', async () => {
     const environments = partitionCrashPointNames.map((point) => ({ HEADRACE_CRASH_POINT: `${point}:15` }))

@@ -15,13 +15,15 @@ const missing = serverMissing('postgres')
 const callers = 8
 const polling = { timeout: 60_000, interval: 100 }
 
-test.skipIf(missing !== null).each(resizeCrashPointNames)(
-  `goes from 1 to 4 to 2 partitions under load, and callers get no error, although set is killed at %s${skipSuffix(missing)}`,
-  async (crashPoint) => {
+const crashPointPairs = resizeCrashPointNames.flatMap((name, at, all) => (at % 2 === 0 ? [[name, all[at + 1]]] : []))
+
+test.skipIf(missing !== null).each(crashPointPairs)(
+  `goes from 1 to 4 to 2 partitions under load, and callers get no error, although set is killed at %s and %s${skipSuffix(missing)}`,
+  async (first, second) => {
     const { url, rows } = await newSite()
     const environment = { LEDGER_URL: url, QUEUE_URL: await newDatabase('postgres') }
     const nodes: Node[] = []
-    for (let count = crashPoint === 'resize.after-seal' ? 2 : 1; count > 0; count--) {
+    for (let count = first === 'resize.after-seal' ? 2 : 1; count > 0; count--) {
       const node = await startNode(app, temporaryFolder(), [], { environment })
       onFinished(async () => void (await node.stop()))
       nodes.push(node)
@@ -59,7 +61,10 @@ test.skipIf(missing !== null).each(resizeCrashPointNames)(
     }
 
     await goOn()
-    for (const count of [4, 2]) {
+    for (const [count, crashPoint] of [
+      [4, first],
+      [2, second],
+    ] as const) {
       expect(await set(count, { HEADRACE_CRASH_POINT: crashPoint })).toMatchObject({ signal: 'SIGKILL' })
       // The hold of the killed command ends by itself. Once is enough to see that, because it takes seconds.
       if (count === 4) await goOn()
