@@ -63,7 +63,7 @@ export const guaranteeCases: Readonly<Record<string, readonly Case[]>> = {
   ],
   'Another program locks, inserts or replaces a row that a handler uses through `tables`.': [
     {
-      file: 'src/owner/tables/other-writers.ci.test.ts',
+      file: 'src/owner/tables/other-writers.long.test.ts',
       name: 'on postgres > a command > sees what another program committed under the lock that it has awaited',
     },
   ],
