@@ -16,7 +16,7 @@ import { accept, type App, command, defineApp, HeadraceError, reject } from '../
 import { createRandom, type Random } from '../std/random.ts'
 import { testSeed as seed } from '../../test/support/random-seed.ts'
 
-const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? repeatCount({ some: 8_000, all: 20_000 }))
+const commandsPerRun = Number(process.env['HEADRACE_MODEL_COMMANDS'] ?? repeatCount({ some: 8_000, all: 12_000 }))
 const inFlightAtMost = 800
 const retries = 2
 

@@ -80,7 +80,7 @@ describe.skipIf(serversMissing !== null)(`three nodes with two databases${skipSu
     },
   )
 
-  it('hand over within seconds each time, when one owner after another loses the ledger', { timeout: 400_000 }, async () => {
+  it.concurrent('hand over within seconds each time, when one owner after another loses the ledger', { timeout: 400_000 }, async () => {
     const group = await groupForTest({ ledger: 'postgres', environments: [{}, {}] })
     // If each handover made a node back off, the pauses would add up to more than the timeout of this test.
     for (let turn = 0; turn < 16; turn++) {
@@ -93,7 +93,7 @@ describe.skipIf(serversMissing !== null)(`three nodes with two databases${skipSu
     expect(await group.faults()).toEqual([])
   })
 
-  it('go on without MariaDB through a kill, a restart and a drain, and hide an outcome until MariaDB shows it', async () => {
+  it.concurrent('go on without MariaDB through a kill, a restart and a drain, and hide an outcome until MariaDB shows it', async () => {
     const group = await groupForTest({ ledger: 'mariadb' })
     const { callers } = group
     const [key, id] = ['both-0', 'decided']

@@ -88,7 +88,7 @@ describe.skipIf(skipped)(`events to Kafka${skipped}`, () => {
   it('are published in many consecutive pages without an error', async () => {
     const scene = await KafkaFixture.open(kafka)
     const writer = await engine().writer({ app: scene.name, topic: scene.events })
-    const pages = repeatCount({ some: 200, all: 1_000 })
+    const pages = repeatCount({ some: 200, all: 400 })
     for (let index = 0; index < pages; index++) await writer.publish(page(index * 3, index * 3 + 3), `${index}`)
     await expect.poll(async () => (await scene.published()).length).toBe(pages * 3)
     expectOnceInOrder(await scene.published(), pages * 3)

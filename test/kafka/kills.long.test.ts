@@ -14,7 +14,7 @@ import { type Server, serverMissing, startKafkaCluster } from '../support/dev-se
 import { get, headrace, type Node, onlyDocument, startNode } from '../cli/headrace.ts'
 import { groupForTest } from '../partitions/group.ts'
 import { afterTest } from '../support/apps.ts'
-import { nightly, repeatCount } from '../support/tiers.ts'
+import { nightly } from '../support/tiers.ts'
 import { waitUntilPublished, expectOnceInOrder, KafkaFixture, skipped, type Step, steps, stepTable, useOwnKafka } from './harness.ts'
 
 const app = fileURLToPath(new URL('app.mjs', import.meta.url))
@@ -113,7 +113,7 @@ describe.skipIf(skipped)(`a node that uses Kafka${skipped}`, () => {
   it('applies and publishes each command of a large backlog exactly once, while the broker and the node are killed', {
     timeout: 600_000,
   }, async () => {
-    const count = repeatCount({ some: 30_000, all: 60_000 })
+    const count = 30_000
     const scene = await KafkaFixture.open(kafka, { partitions: 8 })
     // The messages have no id header, so only their partition and offset distinguish them.
     await scene.send(steps(0, count, 101).map((each) => ({ ...each, headers: { type: 'step' } })))

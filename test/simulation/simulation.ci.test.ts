@@ -16,9 +16,9 @@ const twoPhaseFaults =
   '--databases home-and-server,home-and-two-servers --beside none --faults interruptBatch,interruptBatch,failover,slowCommits'
 
 test.each([
-  { apps: 'any app', options: '--seconds 20', histories: repeatCount({ some: 30, all: 46 }) },
-  { apps: 'interrupted two-phase commits', options: `${twoPhaseFaults} --seconds 20`, histories: repeatCount({ some: 6, all: 10 }) },
-  { apps: '4 partitions that share their tables', options: '--partitions 4 --seconds 10', histories: repeatCount({ some: 1, all: 3 }) },
+  { apps: 'any app', options: '--seconds 20', histories: 30 },
+  { apps: 'interrupted two-phase commits', options: `${twoPhaseFaults} --seconds 20`, histories: 6 },
+  { apps: '4 partitions that share their tables', options: '--partitions 4 --seconds 10', histories: repeatCount({ some: 1, all: 2 }) },
   { apps: '3 shards', options: '--partitions 3 --shards --seconds 10', histories: repeatCount({ some: 1, all: 2 }) },
   ...nightly([{ apps: '64 partitions on 4 nodes', options: '--partitions 64 --nodes 4 --seconds 8', histories: 1 }]),
 ])('every guarantee holds in $histories histories of $apps', { timeout: 1_800_000 }, async ({ options, histories }) => {

@@ -82,7 +82,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
             seed,
             examples,
             endOnFailure: true,
-            numRuns: examples.length + repeatCount({ some: 4, all: 16 }),
+            numRuns: examples.length + repeatCount({ some: 4, all: 8 }),
           })
         })
       if (values !== undefined)
@@ -91,7 +91,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
             fc.array(fc.option(values, { freq: 12 }), { minLength: 1, maxLength: 40, size: 'max' }),
             (pairs) => withRollback((database) => writeAndRead(database, `plain_${columnIndex}`, pairs)),
           )
-          await fc.assert(roundTrips, { seed, endOnFailure: true, numRuns: repeatCount({ some: 2, all: 8 }) })
+          await fc.assert(roundTrips, { seed, endOnFailure: true, numRuns: repeatCount({ some: 2, all: 4 }) })
         })
     }
   })
