@@ -16,7 +16,7 @@ const twoPhaseFaults =
   '--databases home-and-server,home-and-two-servers --beside none --faults interruptBatch,interruptBatch,failover,slowCommits'
 
 test.each([
-  { apps: 'any app', options: '--seconds 20', histories: 30 },
+  { apps: 'any app', options: '--seconds 20', histories: repeatCount({ some: 16, all: 30 }) },
   { apps: 'interrupted two-phase commits', options: `${twoPhaseFaults} --seconds 20`, histories: 6 },
   { apps: '4 partitions that share their tables', options: '--partitions 4 --seconds 10', histories: repeatCount({ some: 1, all: 2 }) },
   { apps: '3 shards', options: '--partitions 3 --shards --seconds 10', histories: repeatCount({ some: 1, all: 2 }) },
