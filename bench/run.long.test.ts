@@ -1,15 +1,10 @@
-/**
- * Tests the command line with a tiny benchmark in a temporary folder, and runs each real benchmark once with `--quick`.
- * `npm test -- bench/run` runs all groups. They take ten minutes, so `test:all` runs one of each benchmark, chosen by the seed.
- */
+/** Tests the command line with a tiny benchmark in a temporary folder, and runs each real benchmark once with `--quick`. */
 import { execFile } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { kafkaMissing, serverMissing } from '../test/support/dev-servers/servers.ts'
-import { testSeed } from '../test/support/random-seed.ts'
-import { isNightly } from '../test/support/tiers.ts'
 
 const root = path.join(import.meta.dirname, '..')
 
@@ -90,12 +85,6 @@ describe('a quick run', () => {
         ?.map((line) => line.replace(/(?<=. \| )−?[\d,.]+(?: \([^|]+\))?(?= \|)/g, '#')),
     )
 
-  async function groupOfSeed(name: string): Promise<string> {
-    const { stderr } = await bench(root, name, 'no-such-group')
-    const groups = /, only (.+)\.$/m.exec(stderr)?.[1]?.split(', ') ?? expect.unreachable(stderr)
-    return groups[testSeed % groups.length] as string
-  }
-
   test.for(names)(
     'of %s succeeds, and prints the rows of its section of the benchmarks page',
     { timeout: 600_000 },
@@ -103,13 +92,10 @@ describe('a quick run', () => {
       skip(['cache', 'lock', 'queue'].includes(name) && !hasCompetitors, 'Run node scripts/setup.mjs --bench to install the competitors.')
       const missing = name === 'kafka' ? kafkaMissing() : serverMissing('postgres')
       skip(missing !== null, missing ?? '')
-      const { status, stdout, stderr } = await bench(root, name, ...(isNightly ? [await groupOfSeed(name)] : []), '--quick')
+      const { status, stdout, stderr } = await bench(root, name, '--quick')
       expect(status, stderr).toBe(0)
-      if (name === 'builds') return
-      const printed = rowsOf(stdout)
-      const published = rowsOf(sections.find((text) => text.includes(`npm run bench -- ${name}\``)) ?? '')
-      expect(printed.size).toBeGreaterThan(0)
-      expect(printed).toEqual(isNightly ? published.intersection(printed) : published)
+      if (name !== 'builds')
+        expect(rowsOf(stdout)).toEqual(rowsOf(sections.find((text) => text.includes(`npm run bench -- ${name}\``)) ?? ''))
     },
   )
 })
