@@ -1,10 +1,14 @@
-/** Tests the command line with a tiny benchmark in a temporary folder, and runs each real benchmark once with `--quick`. */
+/**
+ * Tests the command line with a tiny benchmark in a temporary folder, and runs each real benchmark once with `--quick`.
+ * All benchmarks take ten minutes, so `test:all` runs only the short ones.
+ */
 import { execFile } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import path from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { kafkaMissing, serverMissing } from '../test/support/dev-servers/servers.ts'
+import { isNightly } from '../test/support/tiers.ts'
 
 const root = path.join(import.meta.dirname, '..')
 
@@ -74,6 +78,7 @@ describe('the command line', () => {
 describe('a quick run', () => {
   const names = readdirSync(import.meta.dirname).flatMap((file) => /^(.+)\.bench\.ts$/.exec(file)?.[1] ?? [])
   const sections = readFileSync(path.join(root, 'docs/reference/benchmarks.md'), 'utf8').split(/^## /m)
+  const shortOnes = ['cache', 'embedded', 'lock', 'neighbours']
   const hasCompetitors = existsSync(path.join(root, 'bench/node_modules/.package-lock.json'))
 
   /** Returns the lines of the tables, with `#` in place of each figure. Tables that start with `check` are not for the page. */
@@ -89,6 +94,7 @@ describe('a quick run', () => {
     'of %s succeeds, and prints the rows of its section of the benchmarks page',
     { timeout: 600_000 },
     async (name, { skip }) => {
+      skip(isNightly && !shortOnes.includes(name), 'Run npm test -- bench/run to check the long benchmarks.')
       skip(['cache', 'lock', 'queue'].includes(name) && !hasCompetitors, 'Run node scripts/setup.mjs --bench to install the competitors.')
       const missing = name === 'kafka' ? kafkaMissing() : serverMissing('postgres')
       skip(missing !== null, missing ?? '')
