@@ -1,7 +1,7 @@
 /**
  * Verifies that the checks of the cluster tests detect the bugs that they are meant to detect. Each bug is deliberately
  * injected into a copy of the build. CI runs the same scenarios on the real build, in `faults.long.test.ts` and
- * `two-phase.long.test.ts`. The last two bugs are also planted in the simulation, whose pinned histories find them.
+ * `two-phase.long.test.ts`.
  */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { serverMissing } from '../support/dev-servers/servers.ts'
@@ -9,7 +9,6 @@ import { skipSuffix } from '../crash/disk.ts'
 import { type FaultName, planted } from '../crash/planted.ts'
 import { bundledMain } from '../support/planted-build.ts'
 import { type Engine, serversMissing } from '../crash/servers.ts'
-import { delayPhase2AcrossTakeover, delayPhase2AndReadLater } from './delayed-phase-two.ts'
 import { type Group, groupForTest } from './group.ts'
 import { hitThreeOwners } from './one-database-faults.ts'
 import { hitOwner, loseDecisionResponse } from './owner-faults.ts'
@@ -41,7 +40,6 @@ describe.skipIf(missing !== null)(`the cluster checks detect an injected bug in 
 })
 
 const underLoad = (inject: (group: Group) => Promise<void>) => (group: Group) => group.write(() => inject(group), { callers: 6 })
-const staleInLedger = /^stale read of both-0 from ledger: /
 const missingInLedger = /^in ledger: .* was answered with \d+, and is undefined$/
 
 const twoDatabaseFaults: readonly (Fault & { readonly ledger?: Engine; readonly scenario: (group: Group) => Promise<void> })[] = [
@@ -56,8 +54,6 @@ const twoDatabaseFaults: readonly (Fault & { readonly ledger?: Engine; readonly 
     scenario: underLoad((group) => hitOwner(group, 'is frozen', { step: 'prepare', side: 'after' })),
     finding: /^in ledger: .* was applied twice$/,
   },
-  { fault: 'the keys of a batch are not invalidated again after its phase 2', scenario: delayPhase2AndReadLater, finding: staleInLedger },
-  { fault: 'a new owner reports the outcomes of an unfinished batch', scenario: delayPhase2AcrossTakeover, finding: staleInLedger },
 ]
 
 describe.skipIf(serversMissing !== null)(

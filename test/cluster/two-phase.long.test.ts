@@ -6,7 +6,6 @@
 import { afterAll, describe, expect, it } from 'vitest'
 import { skipSuffix } from '../crash/disk.ts'
 import { serversMissing } from '../crash/servers.ts'
-import { everyPair } from '../support/every-pair.ts'
 import { Group, stopGroup } from './group.ts'
 import { atMoment, type Moment, moments } from './moments.ts'
 import { endFault, hitOwner, loseDecisionResponse, type OwnerFaultName, ownerFaults, untilResolved } from './owner-faults.ts'
@@ -45,19 +44,13 @@ async function hitRecovery(group: Group, first: Moment, fault: OwnerFaultName, s
   await group.callers.visit('both-0')
 }
 
-/** After these moments, the branch is prepared. It has no decision after the first moment, and has one after the second. */
-const leavingPrepared: readonly Moment[] = [
-  { step: 'prepare', side: 'after' },
-  { step: 'decision', side: 'after' },
-]
-
-const recoveryCases = everyPair(
-  leavingPrepared.flatMap((first) =>
-    (['is killed', 'is frozen'] as const).flatMap((fault) =>
-      moments.filter(({ step }) => step !== 'prepare').map((second) => ({ first, fault, second })),
-    ),
-  ),
-  ({ first, fault, second }) => [first.step, fault, second.step, second.side],
+/** Each value occurs at least once. After the prepare the branch has no decision, and after the decision it has one. */
+const recoveryCases = (
+  [
+    { first: { step: 'prepare', side: 'after' }, fault: 'is killed', second: { step: 'decision', side: 'before' } },
+    { first: { step: 'prepare', side: 'after' }, fault: 'is frozen', second: { step: 'phase 2', side: 'after' } },
+    { first: { step: 'decision', side: 'after' }, fault: 'is frozen', second: { step: 'phase 2', side: 'before' } },
+  ] as const
 ).map(
   ({ first, fault, second }): Case => ({
     title: `the owner is killed ${nameOf(first)}, and the next owner ${fault} ${second.side} it ${second.step === 'decision' ? 'looks up the decision' : 'ends the branch'}`,

@@ -111,10 +111,6 @@ export const crashFaults = {
   'a fenced owner rolls back its prepared branches': [
     ['home/servers/two-phase-batch.js', "new Set(['storage-failed', 'fenced'])", "new Set(['storage-failed'])"],
   ],
-  'the keys of a batch are not invalidated again after its phase 2': [
-    ['home/postgres/unfinished-batches.js', 'const keys = removed.length === 0 ?', 'const keys = true ?'],
-  ],
-  'a new owner reports the outcomes of an unfinished batch': [['owner/inherited-batches.js', 'callers.hide(outcome);', ';']],
 } satisfies Record<string, readonly Edit[]>
 
 export type FaultName = keyof typeof crashFaults

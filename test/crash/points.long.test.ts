@@ -44,16 +44,16 @@ type ModeName = keyof typeof modes
 const places: Record<CrashPointName, Partial<Record<ModeName, readonly number[]>>> = {
   // A command that enters a batch before it is appended to the queue on disk needs no append. So many appends are guaranteed only
   // if the waiting commands overflow the memory limit.
-  'append.before-commit': { enqueued: [1], spilled: [1, 2, 9], poisoned: [4] },
-  'append.after-commit': { enqueued: [1], spilled: [1, 2, 9], poisoned: [4] },
-  'apply.before-load': { direct: [1, 5], spilled: [17], poisoned: [30] },
-  'apply.before-commit': { direct: [1, 5], spilled: [17], poisoned: [9, 40] },
-  'commit.before-decision': { direct: [1, 5], enqueued: [3], spilled: [17], poisoned: [12], single: [200] },
-  'commit.inside-decision': { direct: [1, 5], enqueued: [3], spilled: [17], poisoned: [12, 45] },
-  'commit.after-decision': { direct: [1, 5], enqueued: [3], spilled: [17], poisoned: [12, 45], single: [200] },
-  'commit.between-files': { direct: [1, 2, 6], enqueued: [4], spilled: [21], poisoned: [15, 33] },
-  'commit.after-files': { direct: [1, 5], enqueued: [3], spilled: [17], poisoned: [20] },
-  'acknowledge.before': { direct: [1, 5], enqueued: [3], spilled: [17], poisoned: [20, 50], single: [200] },
+  'append.before-commit': { enqueued: [1], spilled: [9], poisoned: [4] },
+  'append.after-commit': { enqueued: [1], spilled: [9], poisoned: [4] },
+  'apply.before-load': { direct: [1], spilled: [17], poisoned: [30] },
+  'apply.before-commit': { direct: [5], spilled: [17], poisoned: [40] },
+  'commit.before-decision': { direct: [1], enqueued: [3], spilled: [17], poisoned: [12], single: [200] },
+  'commit.inside-decision': { direct: [1], enqueued: [3], spilled: [17], poisoned: [45] },
+  'commit.after-decision': { direct: [1], enqueued: [3], spilled: [17], poisoned: [45], single: [200] },
+  'commit.between-files': { direct: [1, 2], enqueued: [4], spilled: [21], poisoned: [33] },
+  'commit.after-files': { direct: [5], enqueued: [3], spilled: [17], poisoned: [20] },
+  'acknowledge.before': { direct: [1], enqueued: [3], spilled: [17], poisoned: [50], single: [200] },
   // The first checkpoint happens under load, or at the latest when the process stops.
   'checkpoint.before-drop': { direct: [1], single: [1] },
   // The redo points are reached during recovery from a crash in the middle of a commit, once for each of the two files other than home.

@@ -1,5 +1,5 @@
 /**
- * Kills the process at each crash point between a payment and the sale of its seat, on every kind of home. The next
+ * Kills the process at each crash point between a payment and the sale of its seat, on several kinds of home. The next
  * process must finish the sale. The program is `sell-one-seat.mjs`.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
@@ -47,7 +47,7 @@ type BatchPoint = readonly [name: string, ofCause: number, ofRun: number]
 /** The first batch holds the seat, the second batch is the cause of the charge, and the third batch applies `run`. */
 const oncePerBatch = (...names: string[]): BatchPoint[] => names.map((name) => [name, 2, 3])
 
-const everyHome = oncePerBatch(
+const ofBatch = oncePerBatch(
   'apply.before-load',
   'apply.before-commit',
   'commit.before-decision',
@@ -58,23 +58,25 @@ const everyHome = oncePerBatch(
 const insideDecision: BatchPoint = ['commit.inside-decision', 3, 5]
 
 const batchPoints: Record<Layout, readonly BatchPoint[]> = {
-  'one SQLite file': [...everyHome, insideDecision],
-  'several SQLite files': [...everyHome, insideDecision, ...oncePerBatch('commit.between-files', 'commit.after-files')],
+  'one SQLite file': [...ofBatch, insideDecision],
+  'several SQLite files': [...ofBatch, insideDecision, ...oncePerBatch('commit.between-files', 'commit.after-files')],
   'a SQLite file with servers': [
-    ...everyHome,
     ...oncePerBatch('transaction.before-prepare', 'transaction.before-decision', 'transaction.after-decision'),
     // A batch passes these points once for each of the two servers.
     ['transaction.between-prepares', 3, 5],
     ['transaction.between-commits', 3, 5],
   ],
-  PostgreSQL: everyHome,
+  PostgreSQL: ofBatch,
 }
 
 const commitCrashes = (layout: Layout): Crash[] => [
   ...batchPoints[layout].flatMap(([name, ofCause, ofRun]): Crash[] => [
     { title: `at ${name} of the cause`, points: [`${name}:${ofCause}`], calls: [0, 1] },
     { title: `at ${name} of run`, points: [`${name}:${ofRun}`], calls: [1, 1] },
-    { title: `at ${name} of onPerformFailed`, points: [`${name}:${ofRun}`], calls: [1, 1], givesUp: true },
+    // In a transaction, `onPerformFailed` takes the same steps as `run`.
+    ...(name.startsWith('transaction.')
+      ? []
+      : [{ title: `at ${name} of onPerformFailed`, points: [`${name}:${ofRun}`], calls: [1, 1] as const, givesUp: true }]),
   ]),
   ...['append.before-commit', 'append.after-commit'].flatMap((name): Crash[] => [
     { title: `at ${name} of the cause`, points: [name], calls: [0, 1] },

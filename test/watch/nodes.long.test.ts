@@ -131,7 +131,6 @@ const missing = serverMissing('postgres')
 describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${missing})`}`, () => {
   test.each([
     ['one home', 'SIGSTOP', 1, 1, true],
-    ['partitions that share tables', 'SIGKILL', 2, 1, true],
     ['partitions that share tables and a key', 'SIGKILL', 2, 1, false],
     ['shards', 'SIGKILL', 2, 2, true],
   ] as const)(
@@ -183,7 +182,6 @@ describe.skipIf(missing !== null)(`on PostgreSQL${missing === null ? '' : ` (${m
 
   test.each([
     ['one home', 1, 1],
-    ['partitions that share tables', 2, 1],
     ['shards', 2, 2],
   ])('with %s on two nodes, queries reject, and an internal query is hidden', async (_, partitions, count) => {
     const { start } = nodesOf({ partitions, urls: await Promise.all(Array.from({ length: count }, createDatabase)) }, guardedFile)

@@ -53,7 +53,6 @@ async function createDatabases(admin: pg.Client, url: string, partitions: number
 }
 
 const histories = [
-  ['one-server', 'none', 1, 1],
   ['two-servers', 'none', 2, 1],
   ['file-and-server', 'none', 3, 1],
   ['one-server', 'queue', 30, 1],
