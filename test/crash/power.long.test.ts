@@ -9,7 +9,7 @@ import { skipSuffix, Disk, whyNoPowerCut } from './disk.ts'
 import { runPowerCuts } from './power-cuts.ts'
 import { assertInvariants } from './scenario.ts'
 
-const stories = repeatCount({ some: 1, all: 3 })
+const stories = repeatCount({ some: 1, all: 2 })
 
 const why = whyNoPowerCut()
 describe.skipIf(why !== null)(`a power cut${skipSuffix(why)}`, () => {

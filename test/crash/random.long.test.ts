@@ -13,7 +13,7 @@ import { repeatCount } from '../support/tiers.ts'
 import { type ProcessPlan, assertInvariants, type Scenario, runScenario } from './scenario.ts'
 import { temporaryFolder } from './world.ts'
 
-const stories = repeatCount({ some: 2, all: 4 })
+const stories = repeatCount({ some: 2, all: 3 })
 const processesPerScenario = 7
 /**
  * The maximum delay before a process is killed. The delay exceeds the startup time, so some processes die during

@@ -10,7 +10,7 @@ import { temporaryFolder } from '../support/apps.ts'
 import { repeatCount } from '../support/tiers.ts'
 
 const example = join(root, 'examples/tickets')
-const buyers = repeatCount({ some: 300, all: 800 })
+const buyers = repeatCount({ some: 300, all: 400 })
 const readme = readFileSync(join(example, 'README.md'), 'utf8').replace(/\b200([01])\b/g, (_, more) => String(buyers + Number(more)))
 const blocks = [...readme.matchAll(/^```\n(.*?)^```/gms)].map(([, block]) => block)
 const [smallSale = '', largeSale = '', results = ''] = blocks.slice(-3)

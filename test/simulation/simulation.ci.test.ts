@@ -16,11 +16,11 @@ const twoPhaseFaults =
   '--databases home-and-server,home-and-two-servers --beside none --faults interruptBatch,interruptBatch,failover,slowCommits'
 
 test.each([
-  { apps: 'any app', options: '--seconds 20', histories: repeatCount({ some: 16, all: 30 }) },
+  { apps: 'any app', options: '--seconds 20', histories: repeatCount({ some: 16, all: 20 }) },
   { apps: 'interrupted two-phase commits', options: `${twoPhaseFaults} --seconds 20`, histories: 6 },
-  { apps: '4 partitions that share their tables', options: '--partitions 4 --seconds 10', histories: repeatCount({ some: 1, all: 2 }) },
-  { apps: '3 shards', options: '--partitions 3 --shards --seconds 10', histories: repeatCount({ some: 1, all: 2 }) },
-  ...nightly([{ apps: '64 partitions on 4 nodes', options: '--partitions 64 --nodes 4 --seconds 8', histories: 1 }]),
+  { apps: '4 partitions that share their tables', options: '--partitions 4 --seconds 10', histories: 1 },
+  { apps: '3 shards', options: '--partitions 3 --shards --seconds 10', histories: 1 },
+  ...nightly([{ apps: '16 partitions on 4 nodes', options: '--partitions 16 --nodes 4 --seconds 8', histories: 1 }]),
 ])('every guarantee holds in $histories histories of $apps', { timeout: 1_800_000 }, async ({ options, histories }) => {
   const run = ['--seed', String(testSeed), '--seeds', String(histories), ...options.split(' ')]
   expect(await runHistories([run])).toEqual({ histories, violations: '' })

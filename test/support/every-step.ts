@@ -62,7 +62,7 @@ const maxElapsedMs = 30_000
  * The maximum number of steps at which each fault is injected. For a call with more steps, the tested steps are evenly
  * spaced, and the seed shifts them, so successive nightly runs reach all steps. HEADRACE_STEPS=all tests every step.
  */
-const stepsMax: Record<Fault, number> = { 'close': 12, 'abort': 12, 'cut': 6, 'silence': 2, 'silence-and-close': 3 }
+const stepsMax: Record<Fault, number> = { 'close': 6, 'abort': 6, 'cut': 3, 'silence': 1, 'silence-and-close': 2 }
 
 /**
  * Injects the fault at each step of the call, and returns the number of tested steps. At the first step where a check

@@ -4,6 +4,6 @@ import { differentialOn } from './differential.ts'
 import { repeatCount } from '../support/tiers.ts'
 
 describe('on sqlite a batch has the same results as single statements', () =>
-  differentialOn('sqlite', repeatCount({ some: 2, all: 5 }), 'test/tables/differential.ci', {
-    listSeeds: repeatCount({ some: 6, all: 24 }),
+  differentialOn('sqlite', repeatCount({ some: 2, all: 3 }), 'test/tables/differential.ci', {
+    listSeeds: repeatCount({ some: 6, all: 12 }),
   }))

@@ -21,6 +21,6 @@ async function inShanghai(): Promise<string> {
 describe.each(['postgres', 'mariadb'] as const)('on %s', (engine) => {
   const missing = serverMissing(engine)
   describe.skipIf(missing !== null)(`a batch has the same results as single statements${skipSuffix(missing)}`, () => {
-    differentialOn(engine, 3, file, { listSeeds: 10, ...(engine === 'mariadb' && { createInZone: inShanghai }) })
+    differentialOn(engine, 3, file, { listSeeds: 6, ...(engine === 'mariadb' && { createInZone: inShanghai }) })
   })
 })

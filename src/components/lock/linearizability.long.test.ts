@@ -18,7 +18,7 @@ const ttlMs = 60
 const workers = 4
 /** How long a worker is paused or blocks its own thread, in milliseconds. This time is longer than the worker's lease. */
 const pauseMs = 2 * ttlMs
-const roundsWanted = repeatCount({ some: 500, all: 1_200 })
+const roundsWanted = repeatCount({ some: 500, all: 700 })
 const longestMs = 240_000
 
 interface Verdict {

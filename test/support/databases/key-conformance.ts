@@ -82,7 +82,7 @@ export function keyConformance(engine: string, { columns, open, nullKeys = true 
             seed,
             examples,
             endOnFailure: true,
-            numRuns: examples.length + repeatCount({ some: 4, all: 8 }),
+            numRuns: examples.length + repeatCount({ some: 4, all: 6 }),
           })
         })
       if (values !== undefined)

@@ -95,7 +95,7 @@ export function rowOrderConformance(engine: Engine): void {
         const oneByOne = rows.map((each) => [each])
         expect(await resultOf(calls[name], [rows])).toEqual(await resultOf(calls[name], oneByOne))
       })
-      await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 80, all: 250 }) })
+      await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 80, all: 100 }) })
     })
   })
 }

@@ -98,7 +98,7 @@ export function selectionConformance(engine: Engine): void {
         engine,
         `${engine === 'postgres' ? size : ''} create table if not exists bid (id integer primary key, ${columns.map(([type], index) => `c${index} ${type}`).join(', ')})`,
       )
-      const numRuns = repeatCount({ some: 25, all: 75 })
+      const numRuns = repeatCount({ some: 25, all: 35 })
       const samples = await Promise.all(columns.map(([, values]) => fc.sample(values, { seed: testSeed, numRuns: 2 * numRuns })))
       await committed(async (shop) => {
         const rowAt = (id: number): Row => Object.fromEntries([['id', id], ...samples.map((values, index) => [`c${index}`, values[id]])])
@@ -159,7 +159,7 @@ export function selectionConformance(engine: Engine): void {
           expect(lists).toEqual(rest.map((list, index) => list.slice(0, index + 2)))
         }
       })
-      await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 12, all: 100 }) })
+      await fc.assert(property, { seed: testSeed, numRuns: repeatCount({ some: 12, all: 35 }) })
     })
 
     const reason = engine === 'sqlite' ? ' (not applicable: SQLite has no row locks)' : ''

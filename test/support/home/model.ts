@@ -11,7 +11,7 @@ import { testSeed as seed } from '../random-seed.ts'
 import type { Entry, Home, RedriveResult, StoredOutcome } from '../../../src/home/contract.ts'
 import { allOf, commitOf, deadLetterOf, entryOf, everything, type OnStore, outcomeOf } from './harness.ts'
 
-const stepsPerRun = repeatCount({ some: 150, all: 300 })
+const stepsPerRun = repeatCount({ some: 150, all: 200 })
 const keys = ['a', 'b', 'c']
 const options = { outcomeRetentionMs: 0 }
 

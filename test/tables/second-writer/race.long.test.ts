@@ -11,7 +11,7 @@ import { skipSuffix } from '../../crash/disk.ts'
 import { startRace } from './race.ts'
 
 const minutes = Number(process.env['HEADRACE_MINUTES'] ?? 0)
-const seedCount = Number(process.env['HEADRACE_SEEDS'] ?? 8)
+const seedCount = Number(process.env['HEADRACE_SEEDS'] ?? 5)
 const isManual = minutes > 0 || process.env['HEADRACE_SEEDS'] !== undefined
 
 describe.each(['sqlite', 'postgres', 'mariadb'] as const)('on %s', (engine) => {

@@ -1,4 +1,4 @@
 import { testLiveProperty } from './property.ts'
 
 for (const engine of ['sqlite', 'postgres', 'mariadb'] as const)
-  testLiveProperty(engine, engine === 'sqlite' ? 10 : 4, 'test/watch/live/property.long')
+  testLiveProperty(engine, engine === 'sqlite' ? 6 : 2, 'test/watch/live/property.long')

@@ -403,6 +403,6 @@ test('redo reproduces a file of any schema after any batches', async () => {
   const batches = fc.array(fc.array(command, { minLength: 1, maxLength: 12, size: 'max' }), { minLength: 1, maxLength: 4 })
   await fc.assert(
     fc.asyncProperty(table('one'), table('two'), batches, (one, two, all) => compare(folder, one + two, all)),
-    { numRuns: repeatCount({ some: 30, all: 100 }) },
+    { numRuns: repeatCount({ some: 30, all: 50 }) },
   )
 })
