@@ -1,4 +1,5 @@
 /** Tests that databases, queues and locks all detect and handle a lost or read-only PostgreSQL connection in the same way. */
+import { createRequire } from 'node:module'
 import pg from 'pg'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { newDatabase } from '../../../test/support/shared-servers.ts'
@@ -212,15 +213,16 @@ describe.skipIf(missing !== null)(`connections to PostgreSQL${missing === null ?
   it('keep the prepared statements of two copies of Headrace separate', async () => {
     const pool = poolOfApp(url)
     const text = 'select 1'
-    for (let copy = 0; copy < 2; copy++) {
-      vi.resetModules()
-      const copied = await import('./connection-pool.ts')
-      const connection = await copied.ConnectionPool.wrap(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).acquire()
+    // Node and Vitest each load their own copy.
+    const loadedByNode: typeof ConnectionPool = createRequire(import.meta.url)('./connection-pool.ts').ConnectionPool
+    for (const copy of [ConnectionPool, loadedByNode]) {
+      const connection = await copy.wrap(pool, { name: 'main', connectTimeoutMs: timeoutMs, statementsMax: 1 }).acquire()
       await connection
         .sendPipeline([{ text, values: [], cacheable: true, rows: true }], 'call', timeoutMs)
         .finally(() => connection.release())
     }
-    expect((await pool.query('select from pg_prepared_statements where statement = $1', [text])).rowCount).toBe(2)
+    const prefixes = "select distinct rtrim(name, '0123456789') from pg_prepared_statements where statement = $1"
+    expect((await pool.query(prefixes, [text])).rowCount).toBe(2)
   })
 
   it('track their prepared statements correctly if a pool returns a new wrapper for the same client each time', async () => {
