@@ -18,6 +18,7 @@ const onRedis = [
 export const newerEngines = {
   mysql: {
     spec: 'mysql-server=8.4',
+    mostlyWaits: false,
     environment: (bin: string) => ({ HEADRACE_MYSQLD: path.join(bin, 'mysqld'), XDG_CACHE_HOME: path.join(bin, '../cache') }),
     tests: [
       'src/connections/mysql',
@@ -30,14 +31,16 @@ export const newerEngines = {
   },
   postgres: {
     spec: 'postgresql=18',
+    mostlyWaits: false,
     environment: firstOnPath,
     tests: ['src/connections/postgres', 'src/databases/postgres', 'src/components/queue/postgres', 'src/components/lock/postgres'],
   },
   rabbitmq: {
     spec: 'rabbitmq-server=4',
+    mostlyWaits: true,
     environment: firstOnPath,
     tests: ['engine', 'consumers', 'interop', 'limits'].map((name) => `src/components/queue/rabbitmq/${name}.`),
   },
-  redis: { spec: 'redis-server=8', environment: firstOnPath, tests: onRedis },
-  valkey: { spec: 'valkey-server=9', environment: firstOnPath, tests: onRedis },
+  redis: { spec: 'redis-server=8', mostlyWaits: true, environment: firstOnPath, tests: onRedis },
+  valkey: { spec: 'valkey-server=9', mostlyWaits: true, environment: firstOnPath, tests: onRedis },
 }

@@ -2,11 +2,13 @@
  * `npm run test:newer`: runs the database, queue, lock and cache suites on newer engine versions than Debian provides.
  * micromamba installs each engine from conda-forge into a temporary folder. An engine that cannot be installed is
  * skipped, and is listed as skipped in the final summary. With HEADRACE_CASES=all, a skipped engine fails the run.
+ * The engines whose tests mostly wait run one after another, beside the other engines.
  *
  *   npm run test:newer                   all engines
  *   npm run test:newer -- mysql valkey   only the named engines
  */
-import { spawnSync } from 'node:child_process'
+import { spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
@@ -18,8 +20,14 @@ const installMsMax = 300_000
 
 type Name = keyof typeof engines
 
+interface Tested {
+  readonly spec: string
+  readonly outcome: string
+}
+
 const names = Object.keys(engines) as Name[]
-const outcomes = selectEngines(process.argv.slice(2)).map((name) => ({ spec: engines[name].spec, outcome: test(name) }))
+const lanes = Map.groupBy(selectEngines(process.argv.slice(2)), (name) => engines[name].mostlyWaits)
+const outcomes = (await Promise.all(lanes.values().map(testInTurn))).flat()
 console.log('Newer engines:')
 for (const { spec, outcome } of outcomes) console.log(`  ${spec.padEnd(18)} ${outcome}`)
 const maySkip = process.env['HEADRACE_CASES'] !== 'all'
@@ -34,7 +42,13 @@ function selectEngines(requested: readonly string[]): Name[] {
   return names.filter((name) => requested.length === 0 || requested.includes(name))
 }
 
-function test(name: Name): string {
+async function testInTurn(lane: readonly Name[]): Promise<Tested[]> {
+  const tested: Tested[] = []
+  for (const name of lane) tested.push({ spec: engines[name].spec, outcome: await test(name) })
+  return tested
+}
+
+async function test(name: Name): Promise<string> {
   const { spec, environment, tests } = engines[name]
   const folder = fs.mkdtempSync(path.join(os.tmpdir(), 'headrace-engine-'))
   try {
@@ -45,7 +59,8 @@ function test(name: Name): string {
     if (failure !== null) return `skipped: ${failure}`
     // More rounds would find nothing that depends on the engine's version.
     const env = { ...process.env, HEADRACE_CASES: '', ...environment(path.join(prefix, 'bin')) }
-    const { status } = spawnSync(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', ...tests], { stdio: 'inherit', env })
+    const vitest = spawn(process.execPath, ['node_modules/vitest/vitest.mjs', 'run', ...tests], { stdio: 'inherit', env })
+    const [status] = await once(vitest, 'exit')
     return status === 0 ? 'passed' : 'failed'
   } finally {
     fs.rmSync(folder, { recursive: true, force: true })
