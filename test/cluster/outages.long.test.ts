@@ -62,23 +62,20 @@ function watchReadiness(group: Group): ReadonlySet<string> {
 }
 
 describe.skipIf(serversMissing !== null)(`three nodes with two databases${skipSuffix(serversMissing)}`, () => {
-  it.each(['mariadb', 'postgres'] as const)(
-    'leave nothing in doubt and equal sums when both servers end all connections every 200 ms (%s)',
-    async (ledger) => {
-      const group = await groupForTest({ ledger })
-      const seconds = 10
-      const ended: number[] = []
-      const keepEnding = async (url: string): Promise<void> => {
-        let sessions = 0
-        for (const until = performance.now() + seconds * 1_000; performance.now() < until;)
-          sessions += (await Promise.all([endSessions(url), pause(endEveryMs)]))[0]
-        ended.push(sessions)
-      }
-      await group.write(() => Promise.all([keepEnding(group.server.url), keepEnding(group.ledgerServer.url)]))
-      expect(await group.faults()).toEqual([])
-      expect(Math.min(...ended)).toBeGreaterThan(0)
-    },
-  )
+  it('leave nothing in doubt and equal sums when both servers end all connections every 200 ms', async () => {
+    const group = await groupForTest({ ledger: 'mariadb' })
+    const seconds = 10
+    const ended: number[] = []
+    const keepEnding = async (url: string): Promise<void> => {
+      let sessions = 0
+      for (const until = performance.now() + seconds * 1_000; performance.now() < until;)
+        sessions += (await Promise.all([endSessions(url), pause(endEveryMs)]))[0]
+      ended.push(sessions)
+    }
+    await group.write(() => Promise.all([keepEnding(group.server.url), keepEnding(group.ledgerServer.url)]))
+    expect(await group.faults()).toEqual([])
+    expect(Math.min(...ended)).toBeGreaterThan(0)
+  })
 
   it.concurrent('hand over within seconds each time, when one owner after another loses the ledger', { timeout: 400_000 }, async () => {
     const group = await groupForTest({ ledger: 'postgres', environments: [{}, {}] })

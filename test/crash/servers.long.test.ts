@@ -87,7 +87,7 @@ const spread = ['direct', 'enqueued', 'poisoned'] as const
  * Has a case for each database combination and crash point. The first process is killed when it first reaches the
  * point, the second during recovery, and the third when it reaches the point for the third time.
  */
-const cases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set, index) => {
+const allCases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set, index) => {
   if (set === homeSet)
     return ofServerHome.flatMap((name) => {
       const deaths = [1, 1, 5].map((visit) => ({ name, visit }))
@@ -108,6 +108,9 @@ const cases: readonly Case[] = (Object.keys(sets) as SetName[]).flatMap((set, in
     ]),
   ]
 })
+
+/** The mixed combination reaches every point with a branch in MariaDB, so MariaDB alone needs only the crashes in recovery. */
+const cases = allCases.filter(({ set, deaths }) => set !== 'all in MariaDB' || deaths.some(({ name }) => name.startsWith('recovery.')))
 
 function caseOf(set: SetName, mode: ModeName, deaths: readonly CrashPlace[]): Case {
   return { title: `${set}: ${deaths.map(({ name, visit }) => `${name}:${visit}`).join(', ')} (${mode})`, set, mode, deaths }

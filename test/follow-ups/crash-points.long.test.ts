@@ -105,7 +105,8 @@ const casesOf = (crashesOf: (layout: Layout) => readonly Crash[]) =>
   names.flatMap((layout) => crashesOf(layout).map((crash) => ({ layout, ...crash })))
 
 const cases = [
-  ...casesOf(() => performCrashes),
+  // A call and its result touch only home, which is a file or PostgreSQL.
+  ...casesOf((layout) => (layout === 'one SQLite file' || layout === 'PostgreSQL' ? performCrashes : [])),
   // The dimensions are the layout and the two parts of the title: the crash point, and the command whose batch crashes.
   ...everyPair(casesOf(commitCrashes), ({ layout, title }) => [layout, ...title.split(' of ')]),
 ]

@@ -1,5 +1,5 @@
 /** Kills and freezes the processes of an app with partitions, while callers write and read through all nodes. */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { serverMissing } from '../support/dev-servers/servers.ts'
 import { partitionCrashPointNames } from '../../src/std/crash-point.ts'
 import { pause } from '../cluster/callers.ts'
@@ -65,6 +65,8 @@ function testFaults(layout: Layout, ...faults: readonly Fault[]): void {
   })
 }
 
+vi.setConfig({ maxConcurrency: 3 })
+
 // The simulation has the whole matrix of faults for partitions in PostgreSQL, but has no partitions in files.
 describe('partitions apply every command and every follow-up exactly once, and return no stale result, when', () => {
   testFaults('shared tables', ['an agent', 'frozen'], ['a node', 'killed'])
@@ -73,6 +75,13 @@ describe('partitions apply every command and every follow-up exactly once, and r
   // No other node can take over a file, and the supervisor waits for a minute before it kills a process that may be waiting for a disk.
   describe.concurrent('no other node exists, and', () => {
     for (const victim of ["a partition's process", 'an agent'] as const) testFaults('files', [victim, 'frozen'])
+
+    for (const point of partitionCrashPointNames)
+      testOn('files', `their processes crash at ${point}`, async () => {
+        const group = await groupForTest({ layout: 'files', count: 3, environments: [{ HEADRACE_CRASH_POINT: `${point}:60` }] })
+        await group.write(() => poll(() => group.log()).toContain('SIGKILL'))
+        await group.expectConsistent()
+      })
   })
 
   testOn('shards', 'their processes crash at each step of a delivery to another partition', async () => {
@@ -81,11 +90,4 @@ describe('partitions apply every command and every follow-up exactly once, and r
     await group.write(() => poll(() => group.members.every(({ node }) => node.output().includes('SIGKILL'))).toBe(true))
     await group.expectConsistent()
   })
-
-  for (const point of partitionCrashPointNames)
-    testOn('files', `their processes crash at ${point}`, async () => {
-      const group = await groupForTest({ layout: 'files', count: 3, environments: [{ HEADRACE_CRASH_POINT: `${point}:60` }] })
-      await group.write(() => poll(() => group.log()).toContain('SIGKILL'))
-      await group.expectConsistent()
-    })
 })

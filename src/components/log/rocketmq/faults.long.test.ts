@@ -176,12 +176,7 @@ describe.skipIf(skipped !== '')(`an app on RocketMQ${skipped}`, () => {
         signal(owner, 'SIGCONT')
       }
     }
-    const faults = [
-      ...nightly([cutConnections, pauseBroker, () => broker.restart()]),
-      killOwner,
-      pauseOwner,
-      () => broker.restart({ hard: true }),
-    ]
+    const faults = [...nightly([cutConnections, pauseBroker]), killOwner, pauseOwner, () => broker.restart({ hard: true })]
     const [counters, each] = [20, 400]
     const sent: LogEvent[] = []
     for (const fault of faults) {

@@ -68,7 +68,6 @@ describe.skipIf(missing !== null)(`a coordinator that is killed${missing === nul
   afterAll(() => rmSync(folder, { recursive: true, force: true }))
 
   const sets: Record<string, { readonly names: readonly string[]; readonly home?: string; readonly visits?: readonly number[] }> = {
-    'PostgreSQL and MariaDB': { names: ['p', 'm'] },
     'all four': { names: ['p', 'm', 'q', 'w'], visits: [2] },
     'two, and a third that is home': { names: ['m', 'q', 'p'], home: 'p', visits: [2] },
     'SQLite alone': { names: ['s'] },

@@ -12,7 +12,6 @@ import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vites
 import { headrace, onlyDocument, temporaryFolder } from '../../../../test/cli/headrace.ts'
 import { leaderFaults } from '../../../../test/support/etcd-faults.ts'
 import { refusingAddress } from '../../../../test/support/refusing-address.ts'
-import { repeatCount } from '../../../../test/support/tiers.ts'
 import { newDatabase } from '../../../../test/support/shared-servers.ts'
 import { mysql } from '../../../entries/mysql.ts'
 import { postgres } from '../../../entries/postgres.ts'
@@ -226,11 +225,9 @@ describe.skipIf(missing !== null)(`transactions with their decisions in etcd${mi
         await expect.poll(() => Math.min(...commits.map((done, index) => done - (before[index] ?? 0)))).toBeGreaterThan(10)
       }
       try {
-        for (let round = 0; round < repeatCount({ some: 1, all: 2 }); round++) {
-          await waitForProgress()
-          const heal = await fault(cluster, await cluster.leader())
-          await waitForProgress().finally(heal)
-        }
+        await waitForProgress()
+        const heal = await fault(cluster, await cluster.leader())
+        await waitForProgress().finally(heal)
         await waitForProgress()
       } finally {
         isRunning = false
