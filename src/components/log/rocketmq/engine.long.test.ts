@@ -44,8 +44,6 @@ import { readNext } from '../../../../test/support/log-reader.ts'
 
 describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
   let broker: RocketmqServer
-  /** A broker deletes nothing during its first minute, so this one starts long before its test. */
-  let expiring: RocketmqServer
   let folder = ''
   const certificate = (): string => join(folder, 'proxy.crt')
 
@@ -54,10 +52,9 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
     const made = '-x509 -newkey rsa:2048 -nodes -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1 -out proxy.crt -keyout proxy.key'
     execFileSync('openssl', ['req', ...made.split(' ')], { cwd: folder, stdio: 'ignore' })
     broker = await startRocketmq({ tls: { certificate: certificate(), key: join(folder, 'proxy.key') } })
-    expiring = await startRocketmq({ settings: { mappedFileSizeCommitLog: 1024 ** 2, cleanResourceInterval: 500 } })
   })
   afterAll(async () => {
-    await Promise.all([broker?.stop(), expiring?.stop()])
+    await broker?.stop()
     rmSync(folder, { recursive: true, force: true })
   })
 
@@ -275,19 +272,22 @@ describe.skipIf(skipped !== '')(`the RocketMQ engine${skipped}`, () => {
       await expect.poll(() => applied, pollOptions).toEqual([0, 1, 5, 6])
     })
 
+    // A broker deletes nothing during its first minute.
     test('is found after retention has deleted messages', { timeout: 600_000 }, async () => {
-      const [emptied, withoutPosition] = [await scene(expiring), await scene(expiring)]
+      const server = await startRocketmq({ settings: { mappedFileSizeCommitLog: 1024 ** 2, cleanResourceInterval: 500 } })
+      afterTest(() => server.stop())
+      const [emptied, withoutPosition] = [await scene(server), await scene(server)]
       await emptied.send(1, 0)
       const first = await emptied.start()
       await expect.poll(() => emptied.applied, pollOptions).toEqual([0])
       await first.stop()
       await emptied.send(3, 1)
       await withoutPosition.send(3, 0)
-      await expiring.moveGroup(withoutPosition.name, `${withoutPosition.name}_commands`, 1)
+      await server.moveGroup(withoutPosition.name, `${withoutPosition.name}_commands`, 1)
       const padding = steps(3, 1).map((event) => ({ ...event, body: 'x'.repeat(600_000) }))
-      await publish(logAt(expiring.url), `${emptied.name}.events`, padding)
+      await publish(logAt(server.url), `${emptied.name}.events`, padding)
       await withoutPosition.send(1, 3)
-      await expiring.expire(`${withoutPosition.name}_commands`)
+      await server.expire(`${withoutPosition.name}_commands`)
 
       await emptied.start()
       const stopped = await withoutPosition.start()
