@@ -1,6 +1,6 @@
 /**
  * Tests the command line with a tiny benchmark in a temporary folder, and runs each real benchmark once with `--quick`.
- * All benchmarks take ten minutes, so `test:all` runs only the short ones.
+ * Together the benchmarks take ten minutes, so `test:all` runs only the short ones.
  */
 import { execFile } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'

@@ -44,7 +44,7 @@ async function hitRecovery(group: Group, first: Moment, fault: OwnerFaultName, s
   await group.callers.visit('both-0')
 }
 
-/** Each value occurs at least once. After the prepare the branch has no decision, and after the decision it has one. */
+/** The first owner leaves a prepared branch, with or without a decision. The next owner is hit while it resolves that branch. */
 const recoveryCases = (
   [
     { first: { step: 'prepare', side: 'after' }, fault: 'is killed', second: { step: 'decision', side: 'before' } },

@@ -65,6 +65,7 @@ function testFaults(layout: Layout, ...faults: readonly Fault[]): void {
   })
 }
 
+// One test at a time runs beside the two tests that wait for frozen processes.
 vi.setConfig({ maxConcurrency: 3 })
 
 // The simulation has the whole matrix of faults for partitions in PostgreSQL, but has no partitions in files.
